@@ -34,9 +34,11 @@ def stored(etcd: Etcd, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tup
     path = tmp_path_factory.mktemp("stored")
     with Brokers(path, etcd.address) as brokers:
         with brokers.start() as broker, broker.client() as client:
-            for first in range(0, COUNT, PER_OBJECT):
-                lines = [b"PRODUCE t %b\n" % payload(number) for number in range(first, first + PER_OBJECT)]
-                client.exchange([b"".join(lines)], PER_OBJECT)
+            assert client.ask(b"CREATE t 1") == b"OK"
+            url = f"http://127.0.0.1:{broker.port}/topics/t/records"
+            for first in range(0, COUNT, PER_OBJECT):  # a request is one append, however its bytes arrive
+                records = [{"value": payload(number).decode()} for number in range(first, first + PER_OBJECT)]
+                httpx.post(url, json={"records": records}, timeout=30).raise_for_status()
             client.produce(b"other", b"well")
         found = [file for file in (path / "objects" / "wal").rglob("*") if file.is_file()]
         yield brokers, sorted(file for file in found if file.stat().st_size > SIZE)

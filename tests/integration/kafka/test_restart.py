@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
+from tests.integration.cluster.processes import free_ports
 from tests.integration.kafka.clients import Client
 from tests.integration.kafka.driver import Driver, until
 from tests.integration.kafka.message import Message
@@ -19,9 +19,7 @@ class Restartable:
     """A broker that can be started again on its port."""
 
     def __init__(self, data_dir: Path) -> None:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
+        (self.port,) = free_ports(1)
         self._data_dir = data_dir
         self.process = self.start()
 

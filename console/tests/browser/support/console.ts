@@ -1,12 +1,16 @@
 /** The console open in a browser, which writes down whatever goes wrong in it. */
 
-import axe from "axe-core";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import type axe from "axe-core";
 import type { Page } from "playwright-core";
 import { afterEach, expect, inject } from "vitest";
 import { forget, newPage, usual } from "./page";
 
 export const DESKTOP = { width: 1280, height: 860 };
 export const PHONE = { width: 360, height: 740 };
+
+const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 interface Look {
   size?: { width: number; height: number };
@@ -74,10 +78,10 @@ export class Console {
 
   /** What axe finds to be inaccessible, in words; all of it, or by some of its rules. */
   async complaints(...rules: string[]): Promise<string[]> {
-    if (!(await this.page.evaluate(() => "axe" in globalThis))) await this.page.evaluate(axe.source);
+    if (!(await this.page.evaluate(() => "axe" in globalThis))) await this.page.evaluate(AXE);
     const options: axe.RunOptions = { resultTypes: ["violations"], ...(rules.length ? { runOnly: rules } : {}) };
-    const { violations } = await this.page.evaluate(
-      (options) => (globalThis as unknown as { axe: typeof axe }).axe.run(document, options),
+    const violations = await this.page.evaluate(
+      async (options) => (await (globalThis as unknown as { axe: typeof axe }).axe.run(document, options)).violations,
       options,
     );
     return violations.map((each) => `${each.id}: ${each.help}\n${each.nodes.map((node) => `  ${node.html} ${node.failureSummary}`).join("\n")}`);

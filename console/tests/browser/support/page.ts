@@ -13,6 +13,7 @@ const browser = await chromium.launch({
   executablePath,
   args: [
     "--renderer-process-limit=1", // none in reserve
+    "--js-flags=--max-optimized-bytecode-size=0 --no-maglev", // no page lives long enough for optimised code to pay
     ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []), // it does not work for root, who runs the tests in containers
   ],
 });

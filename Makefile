@@ -17,8 +17,7 @@ BENCH_ARGS ?=
 # The tests of a file run in order in one process, so they can share an expensive fixture. Many tests wait for brokers, so two
 # cores can run four processes. Files run in the order of their names: those of few slow tests come before the many unit tests,
 # which fill the gaps at the end.
-PYTEST := $(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder
-ALONE = $(shell grep -rl --include='*.py' 'pytest.mark.alone' tests)
+PYTEST := $(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder --durations 10
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -30,18 +29,18 @@ help: ## This list
 serve: $(VENV)/.installed ## Start the broker on port 8080 with ./data; flags in ARGS="..."
 	@exec $(BIN)/logmq serve $(ARGS)
 
-# The lint runs beside the tests, and both to their end, so one run shows every problem. The browser tests run after all others,
-# because waiting for a busy processor makes them fail; pytest reads only their files, unless PYTEST_ARGS names others. These
-# may select tests of only one kind (pytest exits with 5 for the other), but must select some.
+# Every part runs to its end, so one run shows every problem. The browser tests fail if they wait for a busy processor, so they
+# come first, and the lint takes what time they leave. Their pytest also compiles all tests, which each worker would do again.
+# PYTEST_ARGS may select tests of only one kind (pytest exits with 5 for the other), but must select some.
 test: export PYTHONDONTWRITEBYTECODE := # some machines set it: each of a thousand brokers would compile all modules again
 test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, some ten minutes on two cores
-	@status=0; lint=$$(mktemp); \
-	$(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
+	@failed=; lint=$$(mktemp); \
+	nice -n 19 $(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
+	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS); alone=$$?; \
+	wait $$! || failed=" lint"; cat "$$lint"; rm "$$lint"; \
 	$(PYTEST) -m "not long and not alone" $(PYTEST_ARGS); most=$$?; \
-	wait $$! || status=1; cat "$$lint"; rm "$$lint"; \
-	$(BIN)/python -m pytest -m "not long and alone" $(or $(PYTEST_ARGS),$(ALONE)); alone=$$?; \
-	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) status=1 ;; esac; \
-	exit $$status
+	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) failed="$$failed tests" ;; esac; \
+	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
 test-long: $(VENV)/.installed-dev ## The campaigns that take long: power cuts, kill -9, bit flips, fuzzing, a soak
 	$(PYTEST) -m "long or hypothesis" --hypothesis-profile=long $(PYTEST_ARGS)

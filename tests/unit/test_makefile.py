@@ -149,15 +149,16 @@ def test_python_without_venv(checkout: Checkout) -> None:
 
 
 def test_test_runs_every_check(checkout: Checkout) -> None:
-    """`make test`: the lint beside the tests that are not long, and last those that need the processors."""
+    """`make test`: the lint, the tests that need the processors, then all but the long ones, and the ten slowest."""
     done = checkout.make("test")
     assert done.returncode == 0, done.stderr
     calls = checkout.calls()[2:]
     lint = {"ruff check .", "ruff format --check .", "mypy ", "lint-imports "}
-    most, alone = [call for call in calls if call not in lint]
+    alone, most = [call for call in calls if call not in lint]
     assert lint < set(calls) and len(calls) == 6
     assert most.startswith("python -m pytest") and most.rstrip().endswith("-m not long and not alone")
     assert alone.startswith("python -m pytest -m not long and alone")
+    assert "--durations 10" in most
 
 
 @pytest.mark.parametrize("tool", ["ruff", "mypy", "lint-imports"])
@@ -166,6 +167,7 @@ def test_a_failed_lint_fails_the_run_and_the_tests_still_run(checkout: Checkout,
     done = checkout.make("test", variables={"FAIL": tool})
     assert done.returncode != 0
     assert "3 passed in 0.01s" in done.stdout
+    assert "Failed, see above: lint\n" in done.stderr
     assert "lint-imports " in checkout.calls()
 
 

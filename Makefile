@@ -81,13 +81,15 @@ clean: ## Remove what was built, never ./data
 	find src tests bench -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp files record which dependencies are installed, so pip runs again only when pyproject.toml has changed. The package
-# is installed in editable mode, so changes to the sources take effect at once.
+# is installed in editable mode, so changes to the sources take effect at once. The pip that comes with Python 3.11 takes twice
+# as long as a current one for the many packages of the extras.
 $(VENV)/.installed: EXTRAS :=
 $(VENV)/.installed-dev: EXTRAS := [dev]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
 
 $(VENV)/.installed $(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
+	@$(if $(EXTRAS),$(BIN)/python -m pip install --quiet --upgrade pip)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.$(EXTRAS)'
 	@touch $@
 

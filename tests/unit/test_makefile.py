@@ -152,7 +152,8 @@ def test_test_runs_every_check(checkout: Checkout) -> None:
     """`make test`: the lint, the tests that need the processors, then all but the long ones, and the ten slowest."""
     done = checkout.make("test")
     assert done.returncode == 0, done.stderr
-    calls = checkout.calls()[2:]
+    _, upgrade, install, *calls = checkout.calls()
+    assert upgrade.endswith("--upgrade pip") and install.endswith("--editable .[dev]")
     lint = {"ruff check .", "ruff format --check .", "mypy ", "lint-imports "}
     alone, most = [call for call in calls if call not in lint]
     assert lint < set(calls) and len(calls) == 6

@@ -39,6 +39,7 @@ import os
 import threading
 from collections import Counter
 from collections.abc import Sequence
+from functools import lru_cache
 from random import Random
 
 from tests.simulation.faults import CHANGES, Fault, OperationName
@@ -427,6 +428,7 @@ def _no_room(name: str) -> OSError:
     return OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
 
 
+@lru_cache(1024)
 def _check_name(name: str) -> None:
     assert "/" not in name, "names hold no slash"
     if len(os.fsencode(name)) > _NAME_SIZE_MAX:

@@ -48,6 +48,8 @@ class Inode:
         if position >= end:
             return b""
         first, last = position // PAGE_SIZE, (end - 1) // PAGE_SIZE
+        if first == last:
+            return bytes((self._page(first) or _ZERO_PAGE)[position - first * PAGE_SIZE : end - first * PAGE_SIZE])
         parts: list[bytes | bytearray] = [self._page(page) or _ZERO_PAGE for page in range(first, last + 1)]
         parts[-1] = parts[-1][: end - last * PAGE_SIZE]
         parts[0] = parts[0][position - first * PAGE_SIZE :]

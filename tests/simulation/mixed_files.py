@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import pairwise
 from typing import Literal
 
@@ -159,9 +160,12 @@ def _served(session: Session, log: Log) -> dict[int, bytes]:
     return served
 
 
+_parse_segment = lru_cache(1024)(parse_segment)  # every frame asks for all names
+
+
 def _is_in_a_file(stream: Stream, start: int, end: int, partition: TopicPartition, files: dict[str, bytes]) -> bool:
     """Whether a segment has this frame, and all before it: without an index, frames behind lost ones are not found."""
-    names = [parsed for parsed in map(parse_segment, files) if parsed is not None and parsed.kind == "log"]
+    names = [parsed for parsed in map(_parse_segment, files) if parsed is not None and parsed.kind == "log"]
     bases = [name.base_offset for name in names if name.stored == partition and name.base_offset <= start]
     base = max(bases, default=end)
     return base < end and bytes(stream.data[base:end]) == files[log_name(partition, base)][: end - base]

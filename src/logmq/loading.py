@@ -1,4 +1,4 @@
-"""Importing much at once.
+"""Importing much at once, and no more than is needed.
 
 Python looks for garbage after every few hundred new objects. Of the tens of thousands that come with a broker or with a
 protocol hardly any is garbage, so the search would only take a tenth of the time.
@@ -7,6 +7,7 @@ protocol hardly any is garbage, so the search would only take a tenth of the tim
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -24,3 +25,12 @@ def loading() -> Iterator[None]:
             gc.unfreeze()  # what was loaded is among the oldest objects now, without having been looked at
         if collects:
             gc.enable()
+
+
+def hide_hypothesis() -> None:
+    """Make Hypothesis look absent to this process, which must be LogMQ's own.
+
+    kio imports it if it is installed. It then takes seconds to make tables of Unicode, while the first Kafka client
+    waits, and leaves them in the working directory.
+    """
+    sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]  # None makes an import fail

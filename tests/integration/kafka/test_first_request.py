@@ -30,3 +30,14 @@ def test_all_who_come_first_are_answered(tmp_path: Path) -> None:
         for client in clients:
             client.sendall(API_VERSIONS[9:])
         assert [answer(client) for client in clients] == [(7, 0)] * 10
+
+
+def test_hypothesis_stays_out_of_the_broker(tmp_path: Path) -> None:
+    """It is installed here. For kio it would take seconds to make tables, and leave them in the working directory."""
+    with (
+        BrokerProcess(tmp_path / "data", cwd=tmp_path, anew=True) as broker,
+        socket.create_connection(("127.0.0.1", broker.port), 30) as client,
+    ):
+        client.sendall(API_VERSIONS)
+        assert answer(client) == (7, 0)
+    assert [path.name for path in tmp_path.iterdir()] == ["data"]

@@ -30,6 +30,7 @@ from pkgutil import walk_packages
 from typing import Any, NamedTuple, NoReturn
 
 import logmq
+from logmq.loading import hide_hypothesis
 
 _PYTHON = [sys.executable, "-m"]
 _SET_CHILD_SUBREAPER = 36
@@ -37,6 +38,8 @@ _SET_CHILD_SUBREAPER = 36
 _FOR_THE_INTERPRETER = ("PYTHON", "LD_", "LC_", "LANG", "TZ")
 """Variables that count when an interpreter starts begin like this."""
 _BUT_NOT = ("PYTHONDONTWRITEBYTECODE", "PYTHONFAULTHANDLER")
+_LOADED_LATE = ("uvloop", "anyio._backends._asyncio", "encodings.idna")
+"""Modules that many brokers import while they run."""
 _REQUEST_SIZE_MAX = 128 * 1024
 _INHERITED = -1
 _IS_ORPHAN = b"."
@@ -138,9 +141,12 @@ def _adopt_orphans(adopt: bool) -> None:
 
 
 def _import_all() -> None:
+    hide_hypothesis()
     for module in walk_packages(logmq.__path__, "logmq."):
-        if not module.name.endswith("__main__"):
+        if not module.name.endswith(("__main__", "pytest_plugin")):
             import_module(module.name)
+    for name in _LOADED_LATE:
+        import_module(name)
     gc.freeze()  # a collection would copy all pages
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 from urllib.parse import unquote, urlsplit
 from uuid import uuid4
 
@@ -33,6 +33,8 @@ _TIMEOUT_S = 30.0
 _RETRIES: RetryConfig = {"max_retries": 2, "retry_timeout": timedelta(seconds=_TIMEOUT_S)}
 """Only a few, as callers retry for as long as it takes."""
 _PROBE = b"LogMQ looks whether it may write here"
+_MKDIR_COUNT_MAX = 10
+"""How often a directory is made for one object. A broken link in its path looks like a removal each time."""
 
 
 async def connect(url: str, *, to_read: bool = False) -> Objects:
@@ -141,17 +143,24 @@ class DirectoryObjects:
 
     def _put(self, name: str, parts: Sequence[Octets]) -> None:
         target = self._path / name
-        if not target.parent.exists():
-            self._lasting.clear()  # an empty one may have been deleted
-            target.parent.mkdir(parents=True, exist_ok=True)
         new = target.with_name(f".{target.name}.{uuid4().hex}")
-        with new.open("wb") as file:
+        with self._create(new) as file:
             file.writelines(parts)
             file.flush()
             os.fsync(file.fileno())
         new.rename(target)
         _sync_names(target.parent)
         self._make_lasting(target.parent)
+
+    def _create(self, path: Path) -> BinaryIO:
+        """Open a new file, making its directory if need be. While that is empty, any broker may remove it again."""
+        for _ in range(_MKDIR_COUNT_MAX):
+            with suppress(FileNotFoundError):
+                return path.open("wb")
+            self._lasting.clear()
+            with suppress(FileExistsError):  # unlike `exist_ok`, also if it is gone by now
+                path.parent.mkdir(parents=True)
+        return path.open("wb")
 
     def _make_lasting(self, directory: Path) -> None:
         """Sync the names of a new directory and of those above it, down from `path`."""
@@ -183,8 +192,11 @@ class DirectoryObjects:
             raise OutcomeUnknown(f"listing {prefix}: {error}") from error
 
     def _names(self, prefix: str) -> list[str]:
-        files = (self._path / prefix).rglob("*")
-        return sorted(str(file.relative_to(self._path)) for file in files if file.name[0] != "." and file.is_file())
+        found: list[str] = []
+        for directory, _, files in os.walk(self._path / prefix, onerror=_raise_unless_gone):
+            parent = Path(directory).relative_to(self._path)
+            found += [str(parent / file) for file in files if file[0] != "."]
+        return sorted(found)
 
     async def delete(self, names: Iterable[str]) -> None:
         """See `Objects.delete`."""
@@ -200,6 +212,12 @@ class DirectoryObjects:
         for directory in {(self._path / name).parent for name in names}:
             with suppress(OSError):  # directories of dead brokers become empty; a writer recreates its own
                 directory.rmdir()
+
+
+def _raise_unless_gone(error: OSError) -> None:
+    """A directory that is gone has no objects. One that cannot be read may have some, which must not count as lost."""
+    if not isinstance(error, FileNotFoundError):
+        raise error
 
 
 def _sync_names(directory: Path) -> None:

@@ -1,0 +1,84 @@
+"""A `file://` store that brokers share: each removes the directories that it has emptied, whatever the others do."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from logmq.storage.cluster.services.object_store import DirectoryObjects
+from logmq.storage.cluster.services.services import OutcomeUnknown
+
+
+@pytest.mark.parametrize("made_by_another", [False, True])
+async def test_an_object_is_stored_though_its_directory_is_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made_by_another: bool
+) -> None:
+    """As when three brokers start together, and two of them delete their probes."""
+    mkdir, removed = os.mkdir, []
+
+    def make_and_lose(path: Path, mode: int) -> None:
+        mkdir(path, mode)
+        if len(removed) < 2:
+            path.rmdir()
+            removed.append(path)
+            if made_by_another:
+                raise FileExistsError
+
+    monkeypatch.setattr(os, "mkdir", make_and_lose)
+    objects = DirectoryObjects(tmp_path)
+    await objects.put("probe/ours", b"one")
+    assert removed == [tmp_path / "probe"] * 2
+    assert await objects.get("probe/ours", 0, 10) == b"one"
+
+
+async def test_a_directory_that_cannot_be_made_is_an_error(tmp_path: Path) -> None:
+    """A link to a share that is not mounted is not tried for ever."""
+    (tmp_path / "objects").symlink_to(tmp_path / "share")
+    with pytest.raises(OutcomeUnknown, match=r"writing wal/a/1: .*No such file"):
+        await DirectoryObjects(tmp_path / "objects").put("wal/a/1", b"one")
+
+
+@pytest.fixture
+async def objects(tmp_path: Path) -> DirectoryObjects:
+    """With an object of each of two brokers, and one that is still being written."""
+    objects = DirectoryObjects(tmp_path)
+    await objects.put("wal/a/1", b"one")
+    await objects.put("wal/b/1", b"two")
+    (tmp_path / "wal/b/.2.new").touch()
+    return objects
+
+
+async def test_a_directory_may_go_while_objects_are_listed(objects: DirectoryObjects, tmp_path: Path) -> None:
+    """Another broker collects the garbage of a dead one."""
+    scandir = os.scandir
+
+    def too_late(path: Any) -> Any:
+        if str(path) == str(tmp_path / "wal/a"):
+            shutil.rmtree(path)
+        return scandir(path)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "scandir", too_late)
+        assert await objects.names("wal/") == ["wal/b/1"]
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO], ids=errno.errorcode.get)
+async def test_an_unreadable_directory_is_not_taken_for_empty(
+    objects: DirectoryObjects, tmp_path: Path, code: int
+) -> None:
+    """Its objects would count as lost. The error is injected because root may read everything."""
+    scandir = os.scandir
+
+    def refusing(path: Any) -> Any:
+        if str(path) == str(tmp_path / "wal/a"):
+            raise OSError(code, os.strerror(code), path)
+        return scandir(path)
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(OutcomeUnknown, match=os.strerror(code)):
+        patch.setattr(os, "scandir", refusing)
+        await objects.names("wal/")

@@ -12,7 +12,8 @@ import pytest
 from confluent_kafka import Consumer, KafkaException
 from confluent_kafka import TopicPartition as KafkaPartition
 from tests.integration.broker import BrokerProcess, logmq
-from tests.integration.cluster.processes import Etcd, free_ports
+from tests.integration.cluster.processes import Etcd
+from tests.ports import free_ports
 
 ARCHIVES = Path(__file__).with_name("stored_directories")
 ORDERS = [b"MESSAGE 0 11 first order", b"MESSAGE 15 0 ", "MESSAGE 19 10 Größe 42".encode()]

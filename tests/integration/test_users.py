@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import BrokerProcess, environment, run, serve_command
 from tests.integration.line_client import LineClient
+from tests.ports import refusing_address
 
 ROOT = {"LOGMQ_USER": "root", "LOGMQ_PASSWORD": "correct horse"}
 
@@ -68,11 +69,12 @@ def test_a_directory_in_use_is_left_alone(tmp_path: Path) -> None:
 
 def test_a_password_on_the_command_line_is_refused() -> None:
     """Everybody on the machine could read it; in the variable of the address it may stand."""
-    code, _, words = logmq("topic", "list", "--server", "logmq://alice:secret@127.0.0.1:1")
+    server = f"logmq://alice:secret@{refusing_address()}"
+    code, _, words = logmq("topic", "list", "--server", server)
     assert code == 2
     assert "LOGMQ_PASSWORD_FILE" in words
     assert "secret" not in words
-    code, _, words = logmq("topic", "list", variables={"LOGMQ_SERVER": "logmq://alice:secret@127.0.0.1:1"})
+    code, _, words = logmq("topic", "list", variables={"LOGMQ_SERVER": server})
     assert code == 3
     assert "secret" not in words
 

@@ -10,7 +10,8 @@ from types import TracebackType
 from typing import Any, Self
 
 import pytest
-from tests.integration.cluster.processes import Process, call_etcd, free_ports
+from tests.integration.cluster.processes import Process, call_etcd
+from tests.ports import free_ports
 
 COUNT = 3
 

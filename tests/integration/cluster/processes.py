@@ -17,19 +17,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 from tests.certificates import Authority, Pair
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports that nobody listens on, and that the system gives to no other test for a minute."""
-    return [_reserved_port() for _ in range(count)]
-
-
-def _reserved_port() -> int:
-    """The side of a connection that closes first keeps its port in TIME_WAIT: only who names it can bind it."""
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
-        server.accept()[0].close()
-        port: int = server.getsockname()[1]
-    return port
+from tests.ports import free_ports
 
 
 class Process:

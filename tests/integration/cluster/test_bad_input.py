@@ -15,6 +15,7 @@ from tests.integration.cluster.etcd_nodes import EtcdNodes
 from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.s3_refusals import RefusingS3
+from tests.integration.deployment.container import Network
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.identity import FORMAT
@@ -93,10 +94,12 @@ async def test_credentials_that_a_real_server_does_not_take(
 
 
 def test_an_etcd_that_is_not_there(tmp_path: Path) -> None:
-    """Nobody listens, or the name is not known."""
-    for address in ("127.0.0.1:1,127.0.0.1:2", "nowhere.invalid"):
-        with Brokers(tmp_path, address) as brokers:
-            said = refusal(brokers.start())
+    """Nobody listens, or the name is not known. Both brokers wait at the same time, in a network of their own."""
+    addresses = ("127.0.0.1:1,127.0.0.1:2", "nowhere.invalid")
+    with Network() as network, Brokers(tmp_path, addresses[0]) as brokers:
+        started = {address: brokers.start(etcd=address, under=network.under) for address in addresses}
+        for address, broker in started.items():
+            said = refusal(broker)
             assert "etcd does not answer" in said
             assert f"it was asked at {address.replace(',', ', ')}" in said
 

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.integration.broker import environment, logmq
 from tests.integration.output import Output
+from tests.ports import refusing_address
 
 
 def three_ports() -> int:
@@ -136,7 +137,7 @@ def await_rest(cluster: str) -> None:
 
 def test_a_cluster_that_cannot_be_reached_is_explained() -> None:
     """In one sentence."""
-    code, printed = logmq("cluster", "status", "--cluster", "etcd://127.0.0.1:1/x")
+    code, printed = logmq("cluster", "status", "--cluster", f"etcd://{refusing_address()}/x")
     assert code != 0
     assert "does not answer" in printed
     assert "Traceback" not in printed

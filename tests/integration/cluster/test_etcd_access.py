@@ -16,6 +16,7 @@ from tests.certificates import Authority
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
+from tests.ports import refusing_address
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.services.etcd import EtcdKeys
@@ -40,7 +41,7 @@ async def test_etcd_with_certificates(tls_etcd: Etcd, authority: Authority) -> N
     client = authority.sign("broker")
     query = f"ca={authority.file}&cert={client.certificate}&key={client.key}"
     port = tls_etcd.address.rpartition(":")[2]
-    for hosts in (tls_etcd.address, f"localhost:{port}", f"127.0.0.1:1,localhost:{port}"):
+    for hosts in (tls_etcd.address, f"localhost:{port}", f"{refusing_address()},localhost:{port}"):
         keys = await EtcdKeys.connect(f"etcd://{hosts}/tls?{query}")
         assert await keys.commit({}, {"a": b"1"}) is not None
         await keys.close()

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.cluster.processes import free_ports
 from tests.integration.kafka.clients import Client
 from tests.integration.kafka.driver import Driver, until
 from tests.integration.kafka.message import Message
+from tests.ports import free_ports
 
 MANY = 4_000
 

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.ports import refusing_address
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 
@@ -74,10 +75,11 @@ def test_a_cluster_without_its_packages_says_how_to_install_them(command: list[s
 def test_no_broker_says_how_to_start_one(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Exit code 3, and the message asks whether the broker is running."""
     monkeypatch.delenv("LOGMQ_SERVER", raising=False)
-    assert logmq("topic", "list", "--server", "127.0.0.1:1") == 3
+    address = refusing_address()
+    assert logmq("topic", "list", "--server", address) == 3
     captured = capsys.readouterr()
     assert captured.out == ""
-    assert "cannot reach a broker at 127.0.0.1:1: Connection refused" in captured.err
+    assert f"cannot reach a broker at {address}: Connection refused" in captured.err
     assert "is it running? start it with: logmq serve" in captured.err
     assert "if it listens elsewhere, name its port or address: --server 9000" in captured.err
 

@@ -6,6 +6,7 @@ import gc
 from collections.abc import Iterator
 
 import pytest
+from tests.ports import refusing_address
 from tests.unit.client.scripted_broker import ScriptedBroker, running_in_thread
 
 from logmq.client import CannotConnect, Client, Connection, Message, ServerError, TopicSummary
@@ -77,7 +78,7 @@ def test_a_call_that_ctrl_c_left_behind_ends_with_the_client(
 def test_no_broker_is_an_error_of_the_constructor() -> None:
     """A client is connected when it is constructed, or there is none."""
     with pytest.raises(CannotConnect):
-        Client("127.0.0.1:1")
+        Client(refusing_address())
 
 
 def test_both_faces_have_the_same_methods() -> None:

@@ -15,12 +15,13 @@ from contextlib import contextmanager
 @contextmanager
 def loading() -> Iterator[None]:
     """Look for no garbage within this block, in any thread."""
-    collects = gc.isenabled()
+    collects, module_count = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:
         yield
     finally:
-        if not gc.get_freeze_count():  # else the program has frozen objects, which must stay so
+        # Objects that the program has frozen must stay so. Counting them visits each, so it is done last.
+        if len(sys.modules) > module_count and not gc.get_freeze_count():
             gc.freeze()
             gc.unfreeze()  # what was loaded is among the oldest objects now, without having been looked at
         if collects:

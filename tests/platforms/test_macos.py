@@ -37,7 +37,7 @@ USERS = ("tests/integration/test_first_five_minutes.py", "tests/integration/embe
 @pytest.mark.timeout(600)
 def test_what_differs_works(tmp_path: Path) -> None:
     """With the README's first commands, and a broker inside a program."""
-    run(tmp_path, *USERS, *READERS, *CALLERS.values())
+    run(tmp_path, "-p", "tests.platforms.real_files", *USERS, *READERS, *CALLERS.values())
 
 
 @pytest.mark.long

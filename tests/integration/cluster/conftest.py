@@ -15,8 +15,9 @@ for each."""
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Give the tests of this directory that much time, unless they say how much they need."""
+    files = set(Path(__file__).parent.iterdir())
     for item in items:
-        if Path(__file__).parent in item.path.parents and item.get_closest_marker("timeout") is None:
+        if item.path in files and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(TIMEOUT_S))
 
 

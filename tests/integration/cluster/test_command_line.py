@@ -81,6 +81,7 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
     deadline = time.monotonic() + 60
     while "not all leaders have said yet" in logmq(*listing)[1]:
         assert time.monotonic() < deadline, "each says so in its next checkpoint"
+        time.sleep(0.3)
     left = tmp_path / "objects" / "wal" / "000000000000-dead" / "000000000001"
     printed = ""
     while "1 objects that nothing names, deleted" not in printed:
@@ -133,6 +134,7 @@ def await_rest(cluster: str) -> None:
     deadline = time.monotonic() + 40
     while not all(one["leads"] for one in json.loads(logmq(*asked)[1])["brokers"]):
         assert time.monotonic() < deadline, "lanes are not spread"
+        time.sleep(0.3)
 
 
 def test_a_cluster_that_cannot_be_reached_is_explained() -> None:

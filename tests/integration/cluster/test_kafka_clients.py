@@ -13,12 +13,13 @@ from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.processes import Etcd
 
-from logmq.config import Config
+LEASE_S = 3
 
 
 @pytest.fixture
 def brokers(etcd: Etcd, tmp_path: Path) -> Iterator[Brokers]:
-    with Brokers(tmp_path, etcd.address, flags=("--cluster-linger-ms=100ms",)) as brokers:
+    flags = ("--cluster-linger-ms=100ms", f"--cluster-lease-ms={LEASE_S}s")
+    with Brokers(tmp_path, etcd.address, flags=flags) as brokers:
         yield brokers
 
 
@@ -36,8 +37,7 @@ def test_an_idempotent_producer_loses_and_doubles_nothing(brokers: Brokers) -> N
     load.audit()
     print(f"the longest pause of a partition: {pause_s:.1f} s")
     assert victim.port not in brokers.lanes().values()
-    lease_s = Config().cluster_lease_ms / 1000
-    assert 1 < pause_s < lease_s + 10, "a lease and a second on a quiet machine; this one may be busy"
+    assert 1 < pause_s < LEASE_S + 10, "a lease and a second on a quiet machine; this one may be busy"
 
 
 def test_a_group_goes_on_where_it_had_committed(brokers: Brokers) -> None:

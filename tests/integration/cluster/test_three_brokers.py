@@ -351,7 +351,7 @@ def follower_of(port: int, topic: str, index: int, seen: Seen) -> Callable[[thre
 def test_all_goes_on_when_brokers_go(etcd: Etcd, tmp_path: Path) -> None:
     """One of three stops as planned, then another one dies: an idempotent producer loses and doubles nothing, and all
     who read at the third one, each in its way, get every record once, in order."""
-    with Brokers(tmp_path, etcd.address, flags=("--cluster-linger-ms=100ms",)) as brokers:
+    with Brokers(tmp_path, etcd.address, flags=("--cluster-linger-ms=100ms", "--cluster-lease-ms=3s")) as brokers:
         brokers.start_some(3)
         here, stops, dies = brokers.ports
         admin = AdminClient({"bootstrap.servers": brokers.servers})

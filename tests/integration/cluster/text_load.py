@@ -38,6 +38,7 @@ class Writer:
                 with broker.client(timeout_s=3) as client:
                     answer = client.ask(b"PRODUCE numbers " + payload)
             except (OSError, EOFError, AssertionError):
+                time.sleep(0.01)
                 continue
             if answer.startswith(b"OK "):
                 self.acknowledged[int(answer[3:])] = payload

@@ -29,4 +29,5 @@ gc.disable()  # while tests are collected, of which hardly anything is garbage
 def pytest_collection_finish() -> None:
     """Let the garbage collector pass over all that was collected: a third of the time of unit tests went into that."""
     gc.freeze()
+    gc.set_threshold(20_000)  # most objects of a test are freed before so many are new
     gc.enable()

@@ -37,10 +37,11 @@ def test_a_thousand_campaigns(block: int) -> None:
 
 def _ready(seed: int) -> CompactedLog:
     log = CompactedLog(seed)
-    log.start()
-    while len(log.log.segments) < 4:
-        log.write_some()
-    log.recovered.checkpointer.run()
+    with log.limits.in_force():
+        log.start()
+        while len(log.log.segments) < 4:
+            log.write_some()
+        log.recovered.checkpointer.run()
     return log
 
 

@@ -18,10 +18,10 @@ MEMORY = Path("/dev/shm")
 
 
 @pytest.fixture
-def tmp_path(tmp_path: Path) -> Iterator[Path]:
+def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """In memory where there is room, else on the disk."""
     if not MEMORY.is_dir() or shutil.disk_usage(MEMORY).free < GIB:
-        yield tmp_path
+        yield tmp_path_factory.mktemp("unit")
         return
     with TemporaryDirectory(prefix="logmq-", dir=MEMORY) as directory:
         yield Path(directory)

@@ -108,7 +108,8 @@ def test_another_project_needs_no_import(pytester: pytest.Pytester) -> None:
                     self.assertEqual(broker.append("orders", "one"), 0)
         """
     )
-    done = pytester.runpytest_subprocess("-p", "no:cacheprovider", "--log-level=INFO")
+    # To rewrite assertions, pytest would compile every installed package that has a plugin.
+    done = pytester.runpytest_subprocess("-p", "no:cacheprovider", "--assert=plain", "--log-level=INFO")
     done.assert_outcomes(passed=1, failed=1)
     done.stdout.fnmatch_lines(["*Captured log*", "*logmq.server*stopped*"])
 

@@ -21,12 +21,11 @@ class Node:
 
 @pytest.fixture(autouse=True)
 def collector() -> Iterator[None]:
-    """The collector of the test process, as it was before."""
+    """Restores the collector's callbacks. What is frozen stays so, as in all tests (conftest.py)."""
     callbacks = list(gc.callbacks)
     shorten_pauses()
     yield
     gc.callbacks[:] = callbacks
-    gc.unfreeze()
 
 
 @pytest.mark.parametrize("is_long", [False, True])

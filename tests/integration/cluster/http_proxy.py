@@ -17,6 +17,8 @@ _SLOW_DOWN = (
     b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
 )
 _TIMEOUT_S = 60
+_TRIES = 3
+"""Requests that the S3 library makes for one call."""
 
 
 class Fault(Enum):
@@ -37,17 +39,17 @@ class HttpProxy:
         """How long each request waits before it is passed on."""
         self.requests: Counter[str] = Counter()
         """How many came, by method."""
-        self.faults = 0
-        """How many did not get their answer."""
+        self.faults: list[str] = []
+        """The paths of those that did not get their answer."""
         self._server = _Server(self, urlsplit(upstream).netloc, host)
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True)
         self.endpoint = f"http://{host}:{self._server.server_address[1]}"
 
-    def await_faults(self, count: int) -> None:
-        """Wait until so many requests more have met with a fault."""
-        wanted, deadline = self.faults + count, time.monotonic() + 30
-        while self.faults < wanted:
-            assert time.monotonic() < deadline, "nobody asks the object store for anything"
+    def await_retry(self) -> None:
+        """Wait until one commit has met with more faults than the S3 library hides from the broker."""
+        start, deadline = len(self.faults), time.monotonic() + 30
+        while not any("/wal/" in path and count > _TRIES for path, count in Counter(self.faults[start:]).items()):
+            assert time.monotonic() < deadline, "no commit is written again"
             time.sleep(0.01)
 
     def __enter__(self) -> Self:
@@ -82,13 +84,13 @@ class _Handler(BaseHTTPRequestHandler):
         proxy.requests[self.command] += 1
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         if proxy.fault is Fault.FREEZE:
-            proxy.faults += 1
+            proxy.faults.append(self.path)
             while proxy.fault is Fault.FREEZE:
                 time.sleep(0.02)
         time.sleep(proxy.delay_s)
         fault = proxy.fault
         if fault is Fault.REFUSE:
-            proxy.faults += 1
+            proxy.faults.append(self.path)
             self._reply(503, [("Content-Type", "application/xml")], _SLOW_DOWN)
             return
         try:
@@ -97,7 +99,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         if fault is Fault.CUT:
-            proxy.faults += 1
+            proxy.faults.append(self.path)
             self.close_connection = True
             return
         self._reply(status, headers, answer)

@@ -42,7 +42,7 @@ def test_requests_are_refused_and_answers_lost(brokers: Brokers, proxy: HttpProx
         for fault in (Fault.REFUSE, Fault.CUT):
             load.await_more(50)
             proxy.fault = fault
-            proxy.await_faults(6)  # three to a try of the broker's
+            proxy.await_retry()
             proxy.fault = Fault.NONE
         proxy.delay_s = 0.2
         load.await_more(50)
@@ -92,7 +92,7 @@ def test_orphans_go_to_zero(brokers: Brokers, proxy: HttpProxy, monkeypatch: pyt
     with KafkaLoad(brokers.servers) as load:
         load.await_more(50)
         proxy.fault = Fault.CUT
-        proxy.await_faults(6)
+        proxy.await_retry()
         brokers.busiest().kill()
         proxy.fault = Fault.NONE
         load.await_more(50)

@@ -20,7 +20,7 @@ MODULES = ("fcntl", "os", "select", "signal", "socket", "time")
 CALLERS = {
     "client/load/poller.py": "tests/unit/client/load",
     "clock.py": "tests/unit/test_clock.py",
-    "storage/local/system.py": "tests/unit/storage/local",
+    "storage/system.py": "tests/unit/storage/local",
 }
 """The sources that ask for something that is missing there, and their tests."""
 READERS = (

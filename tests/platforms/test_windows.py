@@ -45,6 +45,12 @@ def test_a_broker_says_where_it_runs(program: str) -> None:
     assert "on Windows, run it in WSL" in done.stderr.splitlines()[-1]
 
 
+def test_the_inspection_of_a_cluster_loads() -> None:
+    """It shares its modules with brokers, which sync files."""
+    done = run("import logmq.storage.cluster.inspection")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_the_client_works(logmq_own_broker: Broker) -> None:
     """With records that have keys, too."""
     program = f"""

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from logmq.storage.local.files import SyncFailed
-from logmq.storage.local.system import sync_data
+from logmq.storage.system import sync_data
 
 T = TypeVar("T")
 

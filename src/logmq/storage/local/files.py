@@ -22,7 +22,7 @@ from typing import Protocol
 
 from logmq.errors import DirectoryInUse, LogMQError, UnreadableDirectory
 from logmq.model import Octets
-from logmq.storage.local import system
+from logmq.storage import system
 from logmq.storage.local.descriptors import Descriptor, Descriptors
 from logmq.storage.local.file_systems import is_in_memory
 

@@ -1,8 +1,9 @@
-"""A `file://` store that brokers share: each removes the directories that it has emptied, whatever the others do."""
+"""A `file://` store: what it syncs, and that brokers can share it though each removes the directories it empties."""
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
 from pathlib import Path
@@ -10,8 +11,31 @@ from typing import Any
 
 import pytest
 
+from logmq.storage import system
 from logmq.storage.cluster.services.object_store import DirectoryObjects
 from logmq.storage.cluster.services.services import OutcomeUnknown
+
+
+@pytest.fixture
+def synced(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The inodes that get beyond the drive's cache on macOS, where fsync is not enough."""
+    synced: list[int] = []
+    monkeypatch.setattr(system, "_FULL_SYNC", 51)
+    monkeypatch.setattr(fcntl, "fcntl", lambda fd, _: synced.append(os.fstat(fd).st_ino))
+    return synced
+
+
+def inodes(*paths: Path) -> list[int]:
+    return [path.stat().st_ino for path in paths]
+
+
+async def test_an_object_is_synced_and_then_its_name(tmp_path: Path, synced: list[int]) -> None:
+    """Nothing else is, once the directory has been used."""
+    objects = DirectoryObjects(tmp_path)
+    await objects.put("wal/a/1", b"one")
+    synced.clear()
+    await objects.put("wal/a/2", b"two")
+    assert synced == inodes(tmp_path / "wal/a/2", tmp_path / "wal/a")
 
 
 @pytest.mark.parametrize("made_by_another", [False, True])

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from logmq.storage.local import system
+from logmq.storage import system
 from logmq.storage.local.files import Directory, SyncFailed
 
 

@@ -22,6 +22,7 @@ from obstore.store import ObjectStore, from_url
 
 from logmq.errors import StartupError
 from logmq.model import Octets
+from logmq.storage import system
 from logmq.storage.cluster.services.object_credentials import check, without_credentials
 from logmq.storage.cluster.services.object_errors import explain, is_missing_bucket, is_past_end
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, OutcomeUnknown
@@ -147,7 +148,7 @@ class DirectoryObjects:
         with self._create(new) as file:
             file.writelines(parts)
             file.flush()
-            os.fsync(file.fileno())
+            system.sync_data(file.fileno())
         new.rename(target)
         _sync_names(target.parent)
         self._make_lasting(target.parent)
@@ -223,6 +224,6 @@ def _raise_unless_gone(error: OSError) -> None:
 def _sync_names(directory: Path) -> None:
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        system.sync_names(descriptor)
     finally:
         os.close(descriptor)

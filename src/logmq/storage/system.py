@@ -11,10 +11,15 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
+from contextlib import suppress
 
-_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+_FULL_SYNC: int | None = None
+with suppress(ImportError):  # on Windows, the command line loads this to inspect a cluster
+    import fcntl
+
+    _FULL_SYNC = getattr(fcntl, "F_FULLFSYNC", None)
+
 _NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 _NO_FULL_SYNC = frozenset({errno.ENOTSUP, errno.EINVAL, errno.ENOTTY})
 """The errors of file systems that do not know it, such as those of a network."""

@@ -38,6 +38,40 @@ async def test_an_object_is_synced_and_then_its_name(tmp_path: Path, synced: lis
     assert synced == inodes(tmp_path / "wal/a/2", tmp_path / "wal/a")
 
 
+@pytest.mark.parametrize("exists", [False, True])
+async def test_every_name_on_the_way_to_an_object_is_synced(tmp_path: Path, synced: list[int], exists: bool) -> None:
+    """Also that of the store itself, which another broker may just have made."""
+    store = tmp_path / "cluster/objects"
+    if exists:
+        store.mkdir(parents=True)
+    await DirectoryObjects(store).put("wal/a/1", b"one")
+    assert {*synced} >= {*inodes(store / "wal/a", store / "wal", store, store.parent, tmp_path)}
+
+
+async def test_nothing_is_synced_above_the_share(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, synced: list[int]
+) -> None:
+    """The file system there may not know syncs, as that of an automounter."""
+    monkeypatch.setattr(Path, "is_mount", lambda path: path == tmp_path / "share")
+    await DirectoryObjects(tmp_path / "share/objects").put("1", b"one")
+    assert synced == inodes(tmp_path / "share/objects/1", tmp_path / "share/objects", tmp_path / "share")
+
+
+async def test_a_store_may_be_below_an_unreadable_directory(tmp_path: Path) -> None:
+    """Such as a /home that users may only pass through. The error is injected because root may read everything."""
+    objects, open_ = DirectoryObjects(tmp_path / "objects"), os.open
+
+    def refusing(path: Path, flags: int) -> int:
+        if path == tmp_path:
+            raise PermissionError
+        return open_(path, flags)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "open", refusing)
+        await objects.put("wal/a/1", b"one")
+    assert await objects.get("wal/a/1", 0, 10) == b"one"
+
+
 @pytest.mark.parametrize("made_by_another", [False, True])
 async def test_an_object_is_stored_though_its_directory_is_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made_by_another: bool

@@ -134,6 +134,7 @@ class DirectoryObjects:
         self._path = path
         self._lasting: set[Path] = set()
         """Directories whose own names have been synced."""
+        self._is_path_synced = False
 
     async def put(self, name: str, *parts: Octets) -> None:
         """See `Objects.put`."""
@@ -164,12 +165,15 @@ class DirectoryObjects:
         return path.open("wb")
 
     def _make_lasting(self, directory: Path) -> None:
-        """Sync the names of a new directory and of those above it, down from `path`."""
+        """Sync the names of a new directory and of those above it."""
         new = [one for one in (directory, *directory.parents) if one.is_relative_to(self._path) and one != self._path]
         new = [one for one in new if one not in self._lasting]
         for one in new:
             _sync_names(one.parent)
         self._lasting.update(new)
+        if not self._is_path_synced:
+            _sync_path(self._path)
+            self._is_path_synced = True
 
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
@@ -219,6 +223,15 @@ def _raise_unless_gone(error: OSError) -> None:
     """A directory that is gone has no objects. One that cannot be read may have some, which must not count as lost."""
     if not isinstance(error, FileNotFoundError):
         raise error
+
+
+def _sync_path(directory: Path) -> None:
+    """Sync the names that lead to a directory in its file system, as any broker may just have made them."""
+    directory = directory.resolve()
+    with suppress(PermissionError):  # no broker has made what it may not read
+        while not directory.is_mount():
+            directory = directory.parent
+            _sync_names(directory)
 
 
 def _sync_names(directory: Path) -> None:

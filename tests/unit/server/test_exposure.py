@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -40,15 +41,21 @@ def test_a_network_needs_authentication_or_the_word_for_it(settings: dict[str, A
         {"host": "::1"},
         {"host": "::ffff:127.0.0.1"},
         {"host": "localhost"},
-        {"host": "no such host.invalid"},
         OPEN | {"insecure": True},
         OPEN | {"authentication": "required"},
         OPEN | {"tls": "require", "tls_client_ca": Path("ca.pem")},
     ],
 )
 def test_everything_else_may_be(settings: dict[str, Any]) -> None:
-    """This machine alone, clients that are known, and whoever insists. What cannot be found is for binding to say."""
+    """This machine alone, clients that are known, and whoever insists."""
     check_exposure(Config(**settings))
+
+
+def test_an_unknown_name_is_for_binding_to_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Binding has the better message. The flag makes every name unknown, so that no name server is asked."""
+    monkeypatch.setattr(socket, "AI_PASSIVE", socket.AI_PASSIVE | socket.AI_NUMERICHOST)
+    assert is_loopback("nowhere.invalid")
+    check_exposure(Config(host="nowhere.invalid"))
 
 
 @pytest.mark.parametrize(

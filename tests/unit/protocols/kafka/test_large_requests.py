@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import struct
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -21,12 +22,14 @@ from logmq.protocols.kafka.framing import Frames
 from logmq.protocols.kafka.messages import MalformedRequest, read_request
 
 _ITEM_COUNT = 1000
+_ITEM_COUNTS = {"metadata": 2500}
+"""Of the APIs whose items are so cheap that a turn has more of them."""
 _TURN_COUNT_MIN = 9
 _LISTS = (
     "alter_client_quotas", "alter_configs", "alter_user_scram_credentials", "consumer_group_describe", "create_acls",
     "create_partitions", "create_topics", "delete_acls", "delete_groups", "delete_records", "delete_topics",
     "describe_configs", "describe_groups", "describe_producers", "describe_topic_partitions", "fetch",
-    "find_coordinator", "incremental_alter_configs", "list_offsets", "offset_commit", "offset_fetch",
+    "find_coordinator", "incremental_alter_configs", "list_offsets", "metadata", "offset_commit", "offset_fetch",
     "offset_for_leader_epoch", "produce",
 )  # fmt: skip
 """The APIs whose requests are lists."""
@@ -49,9 +52,24 @@ async def test_others_have_their_turn(tmp_path: Path, monkeypatch: pytest.Monkey
     async with admin_session(tmp_path, config) as client:
         nobody = client.as_user("nobody")
         other = Other()
-        response = await send(nobody, name, _ITEM_COUNT)
+        response = await send(nobody, name, _ITEM_COUNTS.get(name, _ITEM_COUNT))
         assert struct.unpack_from(">i", response) == (len(response) - 4,)
         assert await other.leave() >= _TURN_COUNT_MIN
+
+
+@pytest.mark.parametrize("name", ["metadata", "describe_groups"])
+async def test_a_thread_decodes_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """Decoding cannot pause, so it stays off the event loop: for handlers of frames, and of decoded requests."""
+    threads = []
+
+    def noting(*request: Any) -> Any:
+        threads.append(threading.current_thread())
+        return read_request(*request)
+
+    monkeypatch.setattr(dispatch, "read_request", noting)
+    async with admin_session(tmp_path, Config(data_dir=tmp_path, authentication="required")) as client:
+        await send(client.as_user("nobody"), name, 2000)
+    assert len(threads) == 1 and threads[0] is not threading.current_thread()
 
 
 def test_a_request_with_too_many_items_is_refused() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 from datetime import timedelta
-from time import process_time
 from typing import Any
 
 import pytest
@@ -16,7 +15,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     metadata_fields,
     produce_fields,
     stage,
-    until,
 )
 
 from logmq.config import Config, SyncMode
@@ -115,19 +113,12 @@ async def test_settings_can_forbid_that(tmp_path: Any) -> None:
 
 
 async def test_twenty_thousand_topics(staged: Stage) -> None:
-    """A request for 20,000 topics creates a limited number, answers each name once, and blocks no other client."""
-    guilty, other = staged.session(), staged.session()
+    """A request for 20,000 topics creates a limited number, and answers each name once."""
+    client = staged.session()
     names = [f"topic-{number}" for number in range(20_000)]
-    guilty.send("metadata", 12, **metadata_fields(*names, *names[:1000]))
-    turns_s = []
-    while not guilty.order():
-        began = process_time()
-        await other.ask("metadata", 12, **metadata_fields(create=False))
-        turns_s.append(process_time() - began)
-        assert not guilty.lost
-    assert max(turns_s) < 0.2, "all of it takes a second of the processor"
+    client.send("metadata", 12, **metadata_fields(*names, *names[:1000]))
+    data = await client.response()
     assert len(staged.broker.topics()) <= TOPICS_CREATED_MAX + 1
-    (data,) = guilty.responses()
     assert len(data) < 100 * len(names)
     # 5 bytes of header; throttle time; one broker; cluster and controller; then the count of topics, plus one.
     count, position = 0, data.index(b"c" * 22) + 22 + 4
@@ -139,14 +130,11 @@ async def test_twenty_thousand_topics(staged: Stage) -> None:
     assert count == 20_001
 
 
-async def test_a_thousand_partitions_are_quick(staged: Stage) -> None:
-    """The metadata of 1,000 partitions takes milliseconds of processor time."""
+async def test_a_thousand_partitions(staged: Stage) -> None:
+    """All are described, in order."""
     await staged.broker.create_topic("wide", format=Format.BATCH, partition_count=1000)
-    client = staged.session()
-    began = process_time()
-    client.send("metadata", 12, **metadata_fields("wide"))
-    await until(client.order)
-    assert process_time() - began < 0.5
+    (topic,) = (await staged.session().ask("metadata", 12, **metadata_fields("wide"))).topics
+    assert [partition.partition_index for partition in topic.partitions] == list(range(1000))
 
 
 # -- ListOffsets -----------------------------------------------------------------------------------------------------

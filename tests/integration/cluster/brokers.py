@@ -122,15 +122,29 @@ class Brokers:
         found = {one.lane: one.leader for one in asyncio.run(look(self.cluster)).lanes}
         return {lane: _port(at) for lane, at in found.items()}
 
-    def leaders(self, topic: str) -> dict[int, int | None]:
-        """The port of the leader of each partition, None where there is none, by what Kafka clients are told."""
-        told = AdminClient({"bootstrap.servers": self.servers, "log_level": 0}).list_topics(topic, timeout=20)
-        ports = {broker.id: broker.port for broker in told.brokers.values()}
-        return {one.id: ports.get(one.leader) for one in told.topics[topic].partitions.values()}
+    def leaders(self, topic: str, timeout_s: float = 40) -> dict[int, int]:
+        """The port of the leader of each partition, once all brokers that run tell Kafka clients the same.
+
+        Each learns of a move with its next look at etcd.
+        """
+        deadline = time.monotonic() + timeout_s
+        while True:
+            told = [self._leaders_by(port, topic) for port, one in list(self.running.items()) if one.is_running()]
+            if told[0] and all(one == told[0] for one in told):
+                return told[0]
+            assert time.monotonic() < deadline, f"the brokers name these leaders: {told}"
+            time.sleep(0.1)
+
+    def _leaders_by(self, port: int, topic: str) -> dict[int, int]:
+        """Empty while this broker does not know the leaders of all partitions."""
+        client = AdminClient({"bootstrap.servers": f"{self._starts[port].host}:{port}", "log_level": 0})
+        told = client.list_topics(topic, timeout=20)
+        leaders = {one.id: told.brokers.get(one.leader) for one in told.topics[topic].partitions.values()}
+        return {index: leader.port for index, leader in leaders.items()} if all(leaders.values()) else {}
 
     def leader(self, topic: str) -> BrokerProcess:
-        """The one that leads partition 0 of a topic. Raises: KeyError: nobody does."""
-        return self.running[self.leaders(topic)[0] or 0]
+        """The one that leads partition 0 of a topic."""
+        return self.running[self.leaders(topic)[0]]
 
     def revive(self) -> None:
         """Start again what has ended, as a supervisor does."""

@@ -238,8 +238,8 @@ def encode_values(payloads: Sequence[bytes], offset_deltas: Sequence[int]) -> by
     heads = []
     for payload, delta in zip(payloads, offset_deltas, strict=True):
         size = len(payload)
-        middle = b"\x00\x00" + varint(delta) + tails[size]
-        heads.append(varint(len(middle) + size + 1) + middle)
+        middle = b"\x00\x00" + _size(delta) + tails[size]
+        heads.append(_size(len(middle) + size + 1) + middle)
     return b"".join(chain.from_iterable(zip(heads, payloads, repeat(b"\x00"))))
 
 

@@ -40,8 +40,10 @@ class Content(Struct, frozen=True, gc=False):
     @property
     def size(self) -> int:
         """Bytes of key, value and headers."""
-        fields = (self.key, self.value, *(value for _, value in self.headers))
-        return sum(len(field) for field in fields if field) + sum(len(name.encode()) for name, _ in self.headers)
+        size = len(self.key or b"") + len(self.value or b"")
+        for name, value in self.headers:
+            size += len(name.encode()) + len(value or b"")
+        return size
 
 
 def append_of(topic: Topic, partition: TopicPartition, contents: Sequence[Content], now_ms: int) -> Append:

@@ -26,7 +26,12 @@ class MalformedRequest(LogMQError):
 
 @cache
 def _reader(key: int, version: int) -> Any:
-    return entity_reader(load_request_schema(key, version))
+    return entity_reader(_request_type(key, version))
+
+
+@cache
+def _request_type(key: int, version: int) -> Any:
+    return load_request_schema(key, version)
 
 
 @cache
@@ -38,7 +43,7 @@ def read_request(key: int, version: int, data: bytes | bytearray, position: int)
     """Decode a request's body. Raises: MalformedRequest."""
     data = bytes(data)  # this does not copy a bytes object
     try:
-        check_bounds(load_request_schema(key, version), data, position)
+        check_bounds(_request_type(key, version), data, position)
         request, _ = _reader(key, version)(data, position)
     except Exception as error:  # kio raises many kinds, which all mean the same here
         raise MalformedRequest(f"API {key} version {version}: {error}") from error

@@ -60,7 +60,7 @@ def take_run(
     if last - newline <= reach:  # usually the run goes on to the end, and one split is enough
         run = data[start:last]
         rests = run.split(b"\n" + prefix)
-        if len(rests) == run.count(b"\n") + 1:
+        if b"\n" not in b"".join(rests):  # to copy and search is faster than to count
             return _without_returns(rests, run), last, reach * 4
     end, reach = _find_end(data, newline, last, b"\n" + prefix, max(reach // 4, REACH_MIN))
     run = data[start:end]

@@ -33,6 +33,11 @@ class Ending(Protocol):
         """The sync modes in which it must not lose anything acknowledged; rounds alternate between them."""
         ...
 
+    @property
+    def leaves_doubt(self) -> bool:
+        """Whether a commit may reach the disk without the one before it. The next start sets it aside."""
+        ...
+
     def strike(self, broker: BrokerProcess) -> None:
         """End the broker's process, and leave the disk ready for the next one."""
         ...
@@ -50,6 +55,7 @@ class Kill:
     """kill -9. It loses nothing acknowledged in any mode, as the page cache outlives the process."""
 
     sync_modes = ("always", "20ms", "always", "never")
+    leaves_doubt = False
 
     def strike(self, broker: BrokerProcess) -> None:
         """Kill it."""
@@ -119,6 +125,9 @@ class Campaign:
         if self._kafka is not None and (anomalies := check(self._kafka.history)):
             raise AnomaliesFound(anomalies)
         self._ledger.check_all(self._data_dir)
+        if self._ending.leaves_doubt:  # as an operator would, who has seen that the logs lack nothing
+            for path in self._data_dir.glob("*.torn"):
+                path.unlink()
         code, words = logmq("verify", "--data-dir", str(self._data_dir))
         assert code == 0, words
 

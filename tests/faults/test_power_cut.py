@@ -28,6 +28,7 @@ class PowerCut:
     """A power cut: the broker is gone, and the disk keeps what was written to it."""
 
     sync_modes = ("always",)
+    leaves_doubt = True
 
     def __init__(self, disk: LoopDisk) -> None:
         self._disk = disk

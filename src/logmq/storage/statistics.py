@@ -94,7 +94,7 @@ class RecoveryStatistics(Struct, frozen=True):
     found_bytes: int = 0
     """Bytes of records that only the logs had."""
     set_aside_bytes: int = 0
-    """Bytes that this start and earlier ones have set aside, as they were no whole records."""
+    """Bytes that this start and earlier ones have set aside in `.torn` files."""
 
     @property
     def clean(self) -> bool:

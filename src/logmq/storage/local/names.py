@@ -4,7 +4,7 @@
     orders@3.log                            partition 3, first segment
     orders@3+00000000001073741824.log       partition 3, the segment that begins at this offset
     orders@3+00000000001073741824.index     its index
-    orders@3+00000000001073750000.torn      bytes from this offset on that were no whole record, set aside at a start
+    orders@3+00000000001073750000.torn      doubtful bytes from this offset on, set aside at a start
     journal.1  journal.2  checkpoint  date  not topics: their names do not end in .log or .index
     compacted  compaction  compaction.records  compaction.boundaries          the same
 

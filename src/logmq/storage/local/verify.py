@@ -27,6 +27,8 @@ from logmq.storage.local.recovery.chain import open_journal_files, read_chain, v
 from logmq.storage.local.recovery.recovery import recover
 from logmq.storage.local.segment import Segment
 
+_SET_ASIDE = "they are no whole records, or of a commit that was not finished"
+
 
 @dataclass(frozen=True, slots=True)
 class Progress:
@@ -82,10 +84,10 @@ def _look_ahead(files: Files, specs: list[LogSpec], clock: Clock) -> Iterator[Fi
     """What a start would report, and what earlier ones have set aside."""
     for name, size in files.sizes().items():
         if is_torn(name):
-            yield Finding(name, f"holds {size} bytes that a start has set aside, as they were no whole records")
+            yield Finding(name, f"holds {size} bytes that a start has set aside: {_SET_ASIDE}")
     report = recover(Overlay(files), specs, clock).report
     for name, size in report.set_aside.items():
-        yield Finding(name, f"the next start moves {size} bytes there, as they are no whole records")
+        yield Finding(name, f"the next start moves {size} bytes there: {_SET_ASIDE}")
     for one in report.missing:
         name = log_name(one.partition, one.first_offset)
         yield Finding(

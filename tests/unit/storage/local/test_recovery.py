@@ -17,6 +17,8 @@ from logmq.storage.calls import Call
 from logmq.storage.local.files import SyncFailed
 from logmq.storage.local.journal import HEADER_SIZE
 from logmq.storage.local.names import log_name
+from logmq.storage.local.recovery.findings import recovery_summary
+from logmq.storage.local.recovery.inventory import Report
 
 A, B = TopicPartition("a", 0), TopicPartition("b", 0)
 
@@ -86,6 +88,12 @@ def test_a_segment_that_an_unfinished_commit_began_is_not_in_doubt() -> None:
     machine.restart()
     report = machine.session.report
     assert (report.undone_commits, report.set_aside, report.cut_bytes) == (1, {}, {last.name: 3_000})
+
+
+def test_the_banner_counts_all_bytes_that_are_set_aside() -> None:
+    """Those of this start, and of earlier ones."""
+    report = Report(set_aside={"a+0.torn": 1_000}, torn_files={"b+0.torn": 24})
+    assert recovery_summary(report).startswith("1,024 bytes SET ASIDE in *.torn files")
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])

@@ -33,7 +33,7 @@ def recovery_summary(report: Report) -> str:
         (report.mended_journals, f"{_count(len(report.mended_journals), 'journal header')} mended"),
         (report.checkpoint_damaged, "the checkpoint was damaged and made anew"),
         (report.missing_commits, f"{len(report.missing_commits)} COMMITS LOST from the journal"),
-        (aside, f"{_count(sum(aside.values()), 'BYTE')} SET ASIDE in *.torn files: look at them, then delete them"),
+        (aside, f"{_count(sum(aside.values()), 'byte')} SET ASIDE in *.torn files: look at them, then delete them"),
         (report.damaged, f"{len(report.damaged)} DAMAGED RANGES, see the log"),
         (report.missing, f"{len(report.missing)} MISSING RANGES, see the log"),
     ]

@@ -18,6 +18,7 @@ import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from tests.faults.history import Commit, History, Message, Partition, Reading, Resumption, message_of, payload_of
+from tests.group_members import leave
 
 TOPICS = {"one": 1, "three": 3}
 """Topics and their partition counts."""
@@ -207,7 +208,7 @@ class Member:
 
     def close(self) -> None:
         """Leave the group."""
-        self.client.close()
+        leave(self.client)
 
 
 class KafkaLoad:

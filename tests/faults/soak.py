@@ -16,6 +16,7 @@ from threading import Event, Thread
 from time import monotonic
 
 import confluent_kafka
+from tests.group_members import leave
 from tests.integration.broker import MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 
@@ -127,7 +128,7 @@ class Soak:
         until = self._a_while() + 1.0
         while monotonic() < until and self._pause(0.02):
             consumer.consume(200, timeout=0)
-        consumer.close()
+        leave(consumer)
 
     # -- HTTP --------------------------------------------------------------------------------------------------------
 

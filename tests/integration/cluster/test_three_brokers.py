@@ -21,6 +21,7 @@ import httpx
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from tests.group_members import leave
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.integration.line_client import LineClient
@@ -297,7 +298,7 @@ def member_of(servers: str, topic: str, group: str, seen: Seen) -> Callable[[thr
                     read = seen.by_reader["group"][message.partition()]
                     if place not in read[-2000:]:
                         read.append(place)
-        consumer.close()
+        leave(consumer)
 
     return run
 

@@ -120,7 +120,7 @@ def test_a_process_without_clients_of_some_load_counts_as_well(broker_port: int)
     loads = (
         Load("produce", TextProduce("t", 10), 2, 2, budget=100),
         Load("follow", TextFollow("t", 4), 1, budget=1000),
-        Load("paced", TextProduce("t", 10), 1, rate=1e6),
+        Load("paced", TextProduce("t", 10), 1, rate=1e3),
     )
     plan = plan_of(broker_port, *loads, duration_s=1.0)
     results = run_in_processes(plan, 2, told.append)

@@ -18,6 +18,8 @@ BENCH_ARGS ?=
 # cores can run four processes. Files run in the order of their names: those of few slow tests come before the many unit tests,
 # which fill the gaps at the end.
 PYTEST := $(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder --durations 10
+# A test that hangs in C code does not notice its timeout, which is 600 s at most for short tests. This ends the run.
+WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --max-worker-restart 0
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -38,7 +40,7 @@ test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, som
 	nice -n 19 $(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
 	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS); alone=$$?; \
 	wait $$! || failed=" lint"; cat "$$lint"; rm "$$lint"; \
-	$(PYTEST) -m "not long and not alone" $(PYTEST_ARGS); most=$$?; \
+	$(PYTEST) $(WATCHDOG) -m "not long and not alone" $(PYTEST_ARGS); most=$$?; \
 	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) failed="$$failed tests" ;; esac; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
@@ -82,15 +84,15 @@ clean: ## Remove what was built, never ./data
 
 # The stamp files record which dependencies are installed, so pip runs again only when pyproject.toml has changed. The package
 # is installed in editable mode, so changes to the sources take effect at once. The pip that comes with Python 3.11 takes twice
-# as long as a current one for the many packages of the extras.
+# as long as a current one for the many packages of the extras, and most of their modules are never imported, so not compiled.
 $(VENV)/.installed: EXTRAS :=
 $(VENV)/.installed-dev: EXTRAS := [dev]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
 
 $(VENV)/.installed $(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
-	@$(if $(EXTRAS),$(BIN)/python -m pip install --quiet --upgrade pip)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.$(EXTRAS)'
+	@$(if $(EXTRAS),$(BIN)/python -m pip install --quiet --no-compile --upgrade pip)
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check $(if $(EXTRAS),--no-compile) --editable '.$(EXTRAS)'
 	@touch $@
 
 # Also runs if the interpreter of an old environment no longer exists, because the link to it is then broken.

@@ -15,7 +15,7 @@ from logmq.model import Format, TopicPartition, TopicSettings
 from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.records import Record, decode, encode
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.compaction.outdated import aborted_in
 from logmq.storage.engine import Append, Appended, LogSpec, ProducerBatch
@@ -81,7 +81,7 @@ class CompactedLog:
             data = with_producer(data, *producer[:3])
         first = self.log.tail.offset
         self.written.update(zip(range(first, first + len(records)), records, strict=True))
-        call = Call([Append(T0, data, (0,), (0,), len(records), 1_700_000_000_000, producer)])
+        call = AppendCall([Append(T0, data, (0,), (0,), len(records), 1_700_000_000_000, producer)])
         self.commits.write([call])
         self.commits.sync()
         demand(isinstance(call.results[0], Appended), call.results)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from itertools import repeat
 
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Append, Appended
 from logmq.storage.local.log import Log
 
@@ -87,7 +87,7 @@ class Ledger:
         self.read_ends: dict[TopicPartition, int] = {}
         """The ends of records that were read, and must never be lost again."""
 
-    def propose(self, calls: Iterable[Call]) -> None:
+    def propose(self, calls: Iterable[AppendCall]) -> None:
         """Note a commit that is about to be written: from now on it may be found after a crash."""
         ends, calls = dict(self.states[-1].ends), list(calls)
         for call in calls:
@@ -115,7 +115,7 @@ class Ledger:
         self.pending = False
         self._cut_streams()
 
-    def settle(self, calls: Sequence[Call]) -> None:
+    def settle(self, calls: Sequence[AppendCall]) -> None:
         """Check the results of the proposed commit, and leave out the appends that failed."""
         before, after = self.states[-2:]
         cursors, failed = dict(before.ends), set()

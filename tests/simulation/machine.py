@@ -12,7 +12,7 @@ from tests.simulation.small_limits import SmallLimits
 from tests.simulation.workload import make_append, make_spec
 
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 
 LIMITS = SmallLimits(
     segment_size=10_000,
@@ -50,8 +50,8 @@ class Machine:
         """Kill the process and start the next one."""
         self.start(self.disk.kill())
 
-    def put(self, partition: TopicPartition, *payloads: bytes) -> Call:
+    def put(self, partition: TopicPartition, *payloads: bytes) -> AppendCall:
         """Commit one append."""
-        call = Call([make_append(partition, payloads)])
+        call = AppendCall([make_append(partition, payloads)])
         self.session.commit([call])
         return call

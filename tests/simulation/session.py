@@ -13,7 +13,7 @@ from tests.simulation.stepping_clock import SteppingClock
 
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpointer import Plan
 from logmq.storage.local.commit import Commits
@@ -53,7 +53,7 @@ class Session:
         self.stopped = False
         """Whether an error has occurred that would have stopped the store."""
 
-    def commit(self, calls: Sequence[Call]) -> None:
+    def commit(self, calls: Sequence[AppendCall]) -> None:
         """Write a commit; sync or publish it as the mode says. Raises: as `Commits.write` and `Commits.sync`."""
         self._write_plan_if_waited_for(calls)
         self.ledger.propose(calls)
@@ -72,7 +72,7 @@ class Session:
         elif self.mode == "never":
             self.commits.publish()
 
-    def _write_plan_if_waited_for(self, calls: Sequence[Call]) -> None:
+    def _write_plan_if_waited_for(self, calls: Sequence[AppendCall]) -> None:
         """Write the checkpoint in progress if the commit would wait for it, as there is no other thread to do so."""
         if self._plan is None or self._plan.written.is_set() or self.journal.free:
             return

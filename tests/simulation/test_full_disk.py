@@ -15,7 +15,7 @@ from tests.simulation.small_limits import SmallLimits
 from tests.simulation.workload import make_append
 
 from logmq.errors import DiskFull
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 
 
 class Shortage(Scenario):
@@ -109,7 +109,7 @@ def test_an_atomic_call_that_finds_no_room_leaves_nothing_anywhere() -> None:
             session.create(shortage.workload.new_spec())
         first, second = list(session.logs)[:2]
         shortage.disk.capacity = sum(shortage.disk.sizes().values()) + 200
-        call = Call([make_append(first, [bytes(100)]), make_append(second, [bytes(150)])], atomic=True)
+        call = AppendCall([make_append(first, [bytes(100)]), make_append(second, [bytes(150)])], atomic=True)
         session.commit([call])
         assert [type(result) for result in call.results] == [DiskFull, DiskFull]
         assert {log.committed.offset for log in session.logs.values()} == {0}

@@ -12,7 +12,7 @@ from tests.simulation import campaign, test_failing_calls, test_full_disk, test_
 from tests.simulation.disk import SimulatedFile
 from tests.simulation.ledger import Violation
 
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.local import checkpoint, checkpointer
 from logmq.storage.local.checkpoint import Checkpoint
 from logmq.storage.local.checkpointer import DirtySegment
@@ -59,7 +59,7 @@ class NamesUnsynced:
 def acknowledge_before_sync(patch: Patch) -> None:
     sync, write = Commits.sync, Commits.write
 
-    def late_write(commits: Commits, calls: list[Call]) -> None:
+    def late_write(commits: Commits, calls: list[AppendCall]) -> None:
         sync(commits)
         write(commits, calls)
 
@@ -86,7 +86,7 @@ def do_not_sync_names_after_the_rename_of_a_checkpoint(patch: Patch) -> None:
 def publish_before_sync(patch: Patch) -> None:
     write = Commits.write
 
-    def hasty(commits: Commits, calls: list[Call]) -> None:
+    def hasty(commits: Commits, calls: list[AppendCall]) -> None:
         write(commits, calls)
         commits.publish()
 

@@ -25,7 +25,7 @@ from tests.simulation.workload import make_append, make_spec
 
 from logmq.errors import OffsetOutOfRange
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Append
 
 PARTITIONS = [TopicPartition("a", 0), TopicPartition("a", 1), TopicPartition("b", 0)]
@@ -66,7 +66,7 @@ class Core(RuleBasedStateMachine):
     @rule(calls=st.lists(st.lists(appends, min_size=1, max_size=3), min_size=1, max_size=2))
     def commit(self, calls: list[list[Append]]) -> None:
         """Several calls of several appends, in one commit."""
-        self.session.commit([Call(call) for call in calls])
+        self.session.commit([AppendCall(call) for call in calls])
 
     @rule(partition=partitions, share=st.floats(0, 1.1), size_max=st.sampled_from((1, 1_000, 100_000)))
     def read(self, partition: TopicPartition, share: float, size_max: int) -> None:

@@ -19,7 +19,7 @@ from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition, TopicSetting
 from logmq.records import batches, frames
 from logmq.records.markers import encode_marker, is_commit
 from logmq.records.records import decode
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Aborted, Append, Appended, Chunk, LogSpec, ProducerBatch, Role
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.log import Log
@@ -131,7 +131,7 @@ class Campaign:
         self.acknowledged.add(number)
 
     def _commit(self, appends: list[Append], *, atomic: bool = False) -> None:
-        call = Call(appends, atomic)
+        call = AppendCall(appends, atomic)
         self._commits.write([call])
         self._commits.sync()
         demand(all(isinstance(one, Appended) for one in call.results), "an append was refused:", call.results)

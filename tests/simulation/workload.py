@@ -11,7 +11,7 @@ from tests.simulation.small_limits import SmallLimits
 
 from logmq.model import Format, TopicPartition, TopicSettings
 from logmq.records import frames
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Append, LogSpec
 from logmq.storage.local.journal import HEADER_SIZE, Kind, decode_header, encode_part, encode_record
 from logmq.storage.local.names import parse_journal, parse_segment, stored_partition
@@ -102,11 +102,13 @@ class Workload:
         elif not session.checkpoint_under_way:
             self._drop(session)
 
-    def calls(self, session: Session) -> list[Call]:
+    def calls(self, session: Session) -> list[AppendCall]:
         """One to four calls, for one commit."""
         if self.rng.random() < 0.1:
-            return [Call([self._append(session) for _ in range(2)], atomic=True)]
-        return [Call([self._append(session) for _ in range(self.rng.choice((1, 1, 2)))]) for _ in range(self._few())]
+            return [AppendCall([self._append(session) for _ in range(2)], atomic=True)]
+        return [
+            AppendCall([self._append(session) for _ in range(self.rng.choice((1, 1, 2)))]) for _ in range(self._few())
+        ]
 
     def _few(self) -> int:
         return self.rng.choice((1, 1, 1, 2, 4))

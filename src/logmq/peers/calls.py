@@ -12,7 +12,7 @@ import msgspec
 
 from logmq.model import Bounds, TopicPartition
 from logmq.peers.failures import Failure
-from logmq.peers.link import Call
+from logmq.peers.link import Procedure
 from logmq.storage.engine import ActiveProducer, Append, Appended, ProducerBatch
 from logmq.storage.statistics import LogStatistics
 
@@ -182,10 +182,10 @@ class ProducersAnswer(msgspec.Struct, frozen=True, array_like=True):
         return cls([_without(one, int(one.transaction_offset < 0)) for one in producers])
 
 
-APPEND = Call("append", AppendQuestion, AppendAnswer)
-READ = Call("read", ReadQuestion, ReadAnswer)
-WAIT = Call("wait", WaitQuestion, LookAnswer)
-LOOK = Call("look", LookQuestion, LookAnswer)
-FIND_TIMESTAMP = Call("find_timestamp", TimeQuestion, OffsetAnswer)
-TRIM = Call("trim", TrimQuestion, OffsetAnswer)
-PRODUCERS = Call("producers", ProducersQuestion, ProducersAnswer)
+APPEND = Procedure("append", AppendQuestion, AppendAnswer)
+READ = Procedure("read", ReadQuestion, ReadAnswer)
+WAIT = Procedure("wait", WaitQuestion, LookAnswer)
+LOOK = Procedure("look", LookQuestion, LookAnswer)
+FIND_TIMESTAMP = Procedure("find_timestamp", TimeQuestion, OffsetAnswer)
+TRIM = Procedure("trim", TrimQuestion, OffsetAnswer)
+PRODUCERS = Procedure("producers", ProducersQuestion, ProducersAnswer)

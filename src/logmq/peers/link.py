@@ -27,8 +27,8 @@ A = TypeVar("A")
 
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[Q, A]):
-    """A call to another broker: its name, and the types of its question and its answer."""
+class Procedure(Generic[Q, A]):
+    """What another broker can be asked to do: its name, and the types of its question and its answer."""
 
     name: str
     question: type[Q]
@@ -67,7 +67,7 @@ class Link:
         """Whether the connection has ended, even if `_read` has not noticed it yet."""
         return self._closed or self._writer.is_closing()
 
-    async def post(self, call: Call[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post(self, call: Procedure[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """Send a request, once there is room for it. Raises: ConnectionError: the connection ended before."""
         id = next(self._ids)
         async with self._sending:  # keeps the order while they wait for room
@@ -117,7 +117,7 @@ class Posted(Generic[A]):
 
     __slots__ = ("_answer", "_call", "_id", "_link")
 
-    def __init__(self, link: Link, call: Call[Any, A], id: int, answer: asyncio.Future[Frame]) -> None:
+    def __init__(self, link: Link, call: Procedure[Any, A], id: int, answer: asyncio.Future[Frame]) -> None:
         self._link = link
         self._call = call
         self._id = id

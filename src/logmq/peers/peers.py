@@ -12,7 +12,7 @@ from logmq.errors import PeerUnreachable
 from logmq.limits import PEER_CALL_TIME_MAX_S, PEER_CONNECT_TIME_MAX_S, PEER_RETRY_PAUSE_S
 from logmq.model import Octets
 from logmq.peers.handshake import Identity, call_on, certificate_hash
-from logmq.peers.link import Answer, Call, Link, Posted
+from logmq.peers.link import Answer, Link, Posted, Procedure
 from logmq.peers.wire import BadPeer
 from logmq.storage.engine import Node
 
@@ -25,14 +25,14 @@ A = TypeVar("A")
 class Asking(Protocol):
     """The interface for calls to other brokers; tests implement it with brokers in the same process."""
 
-    async def post(self, node: Node, call: Call[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post(self, node: Node, call: Procedure[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """See `Peers.post`."""
         ...
 
     async def ask(
         self,
         node: Node,
-        call: Call[Q, A],
+        call: Procedure[Q, A],
         question: Q,
         body: Iterable[Octets] = (),
         timeout_s: float = PEER_CALL_TIME_MAX_S,
@@ -59,7 +59,7 @@ class Peers:
         self._loop = asyncio.get_running_loop()
         self._closed = False
 
-    async def post(self, node: Node, call: Call[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post(self, node: Node, call: Procedure[Q, A], question: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """Send a request. Ordering: a broker begins requests in the order of these calls.
 
         Raises: PeerUnreachable: nothing was sent.
@@ -72,7 +72,7 @@ class Peers:
     async def ask(
         self,
         node: Node,
-        call: Call[Q, A],
+        call: Procedure[Q, A],
         question: Q,
         body: Iterable[Octets] = (),
         timeout_s: float = PEER_CALL_TIME_MAX_S,

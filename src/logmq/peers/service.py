@@ -19,7 +19,7 @@ from logmq.limits import PEER_REQUESTS_MAX, PEER_UNDER_WAY_SIZE_MAX
 from logmq.model import Octets
 from logmq.peers.failures import failure_of
 from logmq.peers.handshake import Identity, answer_call
-from logmq.peers.link import Call, decoder
+from logmq.peers.link import Procedure, decoder
 from logmq.peers.wire import CANCEL, ERROR, OK, BadPeer, Frame, frame_of, read_frame
 
 _log = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class PeerService:
     def __len__(self) -> int:
         return len(self._connections)
 
-    def serve(self, call: Call[Q, A], handler: Callable[[Q, bytes], Awaitable[Reply]]) -> None:
+    def serve(self, call: Procedure[Q, A], handler: Callable[[Q, bytes], Awaitable[Reply]]) -> None:
         """Let `handler` answer a call. Handlers begin in the order of the requests, and run up to their first wait."""
         self._handlers[call.name] = call.question, handler
 

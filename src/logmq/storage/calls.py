@@ -14,7 +14,7 @@ from logmq.storage.waiters import set_outcome
 _log = logging.getLogger(__name__)
 
 
-class Call:
+class AppendCall:
     """One call of `Records.append`; `results` is complete once its commit is written."""
 
     __slots__ = ("appends", "atomic", "results")
@@ -25,7 +25,7 @@ class Call:
         self.results: list[AppendResult] = []
 
 
-class PendingCall(Call):
+class PendingCall(AppendCall):
     """A call with a caller that waits for it: an `Appending`. Belongs to the loop's thread, except for `results`."""
 
     __slots__ = ("_callbacks", "_done", "size")

@@ -19,7 +19,7 @@ import pytest
 from tests.integration.broker import BrokerProcess
 
 from logmq.protocols.http import problems
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "http.md").read_text()
@@ -64,7 +64,7 @@ def test_the_page_has_exactly_the_calls_that_exist() -> None:
     """A row each, with the rights that it needs."""
     rows = re.findall(r"^\| ((?:`[A-Z]+ /\S+`(?:, )?)+) \| .* \| (.*) \|$", PAGE, re.MULTILINE)
     found = {call: needs for calls, needs in rows for call in re.findall("`(.*?)`", calls)}
-    assert found == {operation.name: operation.rights.words for operation in OPERATIONS}
+    assert found == {route.name: route.rights.words for route in API_ROUTES}
 
 
 def subclasses(kind: type[problems.RequestProblem]) -> set[type[problems.RequestProblem]]:

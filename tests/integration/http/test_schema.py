@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.integration.broker import BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 
 schemathesis = pytest.importorskip("schemathesis")
 
@@ -28,7 +28,7 @@ ENDLESS = {("GET", "/topics/{topic}/stream")}
 WAIT_MAX_MS = 10
 CALLS = [
     pytest.param(each.method, each.path, id=f"{each.method} {each.path}")
-    for each in OPERATIONS
+    for each in API_ROUTES
     if (each.method, each.path) not in ENDLESS
 ]
 

@@ -11,15 +11,15 @@ from typing import Literal
 from logmq.errors import LogMQError, NotLeader, TopicExists, Unavailable, UnknownTopic
 from logmq.model import Format, Topic, TopicPartition
 from logmq.records import frames
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.services.services import OutcomeUnknown
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, Appended, specs_of
 
-Any = Callable[[], Member | None]
-Leading = Callable[[TopicPartition], list[Member]]
-Empty = Callable[[Member], None]
+Any = Callable[[], ClusterMember | None]
+Leading = Callable[[TopicPartition], list[ClusterMember]]
+Empty = Callable[[ClusterMember], None]
 Send = Callable[[Append], Awaitable[Appended | LogMQError]]
 Known = Topic | Literal["gone", "going", "unknown"]
 

@@ -39,7 +39,7 @@ from logmq.storage.cluster.formats import (
     WAL,
     decode_head,
 )
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, Appended, ProducerBatch
@@ -243,17 +243,17 @@ class Campaign:
         result = await self._send(_probe())
         return "" if isinstance(result, Appended) else f"a probe is answered with {result!r}"
 
-    def _any(self) -> Member | None:
+    def _any(self) -> ClusterMember | None:
         """A random running broker."""
         running = [one.member for one in self._machines if one.member is not None]
         return self.random.choice(running) if running else None
 
-    def _leading(self, partition: TopicPartition) -> list[Member]:
+    def _leading(self, partition: TopicPartition) -> list[ClusterMember]:
         """The brokers that believe they lead the partition."""
         running = [one.member for one in self._machines if one.member is not None]
         return [member for member in running if member.store.leads(partition)]
 
-    def _empty(self, member: Member) -> None:
+    def _empty(self, member: ClusterMember) -> None:
         """Let a broker be drained for some seconds."""
         mark = DRAINS + member.store.leadership.incarnation
         self.world.commit({}, {mark: b""}, ())

@@ -17,7 +17,7 @@ from logmq.errors import LogMQError, NotLeader, Unavailable
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.leadership import Leadership
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.services.services import OutcomeUnknown, Presence
 from logmq.storage.cluster.store import ClusterStore
@@ -35,10 +35,10 @@ def make_member(
     presence: Presence,
     clock: LoopClock,
     on_failure: Callable[[BaseException], None],
-) -> Member:
+) -> ClusterMember:
     """Create a member as the engine does, after announcing itself."""
     leadership = Leadership(link, incarnation, presence)
-    return Member(leadership, LinkObjects(link), Node(node_id, incarnation, 1), CONFIG, clock, on_failure)
+    return ClusterMember(leadership, LinkObjects(link), Node(node_id, incarnation, 1), CONFIG, clock, on_failure)
 
 
 class Machine:
@@ -48,7 +48,7 @@ class Machine:
         self.calm = asyncio.Event()
         """No further faults: the broker lives until `over`."""
         self.over = False
-        self.member: Member | None = None
+        self.member: ClusterMember | None = None
         """The running broker, if there is one."""
         self.incarnation = ""
         self.node_ids: list[int] = []
@@ -96,7 +96,7 @@ class Machine:
         if ending == "work" and not life.done():
             await asyncio.wait([life], timeout=random.uniform(5, 60))
 
-    async def _stop(self, member: Member) -> None:
+    async def _stop(self, member: ClusterMember) -> None:
         await member.leave(15)
         await member.close()
         await member.store.close()
@@ -143,7 +143,7 @@ class Machine:
             self._violations.append(f"broker {incarnation} lives, and lost its lanes: {error!r}")
         lost.set()
 
-    async def _serve(self, member: Member, link: Link) -> None:
+    async def _serve(self, member: ClusterMember, link: Link) -> None:
         try:
             await claim(link, LinkObjects(link))
             await member.open()

@@ -27,7 +27,7 @@ from logmq.storage.cluster.formats import (
     successor,
 )
 from logmq.storage.cluster.leadership import Fenced, Leadership
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.moves import Mover, Moves
 from logmq.storage.cluster.pipeline import Pipeline
@@ -259,10 +259,10 @@ def the_heads_are_read_before_the_dead_are_known(patch: pytest.MonkeyPatch) -> N
 
 def a_lane_is_begun_with_old_knowledge_of_topics(patch: pytest.MonkeyPatch) -> None:
     """The topics are not refreshed before a lane is begun, although its former leader may just have dropped one."""
-    whole, refresh = Member._look, ClusterMeta.refresh
+    whole, refresh = ClusterMember._look, ClusterMeta.refresh
     expecting: WeakSet[ClusterMeta] = WeakSet()
 
-    async def look(self: Member) -> bool:
+    async def look(self: ClusterMember) -> bool:
         expects = await whole(self)
         (expecting.add if expects else expecting.discard)(self.meta)
         return expects
@@ -270,7 +270,7 @@ def a_lane_is_begun_with_old_knowledge_of_topics(patch: pytest.MonkeyPatch) -> N
     async def seldom(self: ClusterMeta) -> bool:
         return self not in expecting and await refresh(self)
 
-    patch.setattr(Member, "_look", look)
+    patch.setattr(ClusterMember, "_look", look)
     patch.setattr(ClusterMeta, "refresh", seldom)
 
 

@@ -15,7 +15,7 @@ import msgspec
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, Unavailable
 from logmq.model import Bounds, Octets, TopicPartition
 from logmq.peers.failures import Failure, error_of, failure_of
-from logmq.peers.link import Answer, Call, decoder
+from logmq.peers.link import Answer, Procedure, decoder
 from logmq.peers.routed_store import RoutedStore
 from logmq.peers.routes import Routes
 from logmq.peers.service import PeerService
@@ -198,7 +198,7 @@ class LedStore:
 class Posted:
     """A call in progress."""
 
-    def __init__(self, call: Call[Any, Any], answering: asyncio.Future[tuple[bytes, bytes]]) -> None:
+    def __init__(self, call: Procedure[Any, Any], answering: asyncio.Future[tuple[bytes, bytes]]) -> None:
         self._call = call
         self._answering = answering
 
@@ -232,7 +232,7 @@ class Broker:
 
     # -- as what asks others
 
-    async def post(self, node: Node, call: Call[Any, Any], question: Any, body: Iterable[Octets] = ()) -> Posted:
+    async def post(self, node: Node, call: Procedure[Any, Any], question: Any, body: Iterable[Octets] = ()) -> Posted:
         if node in self.network.unreachable:
             raise PeerUnreachable(node.node_id, "it is cut off")
         self.network.calls[call.name] += 1
@@ -258,5 +258,7 @@ class Broker:
         task.add_done_callback(self.network.pending.discard)
         return Posted(call, task)
 
-    async def ask(self, node: Node, call: Call[Any, Any], question: Any, body: Iterable[Octets] = ()) -> Answer[Any]:
+    async def ask(
+        self, node: Node, call: Procedure[Any, Any], question: Any, body: Iterable[Octets] = ()
+    ) -> Answer[Any]:
         return await (await self.post(node, call, question, body)).answer()

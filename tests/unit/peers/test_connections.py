@@ -18,7 +18,7 @@ from logmq.limits import PEER_HEADER_SIZE_MAX
 from logmq.peers import MAGIC, handshake, peers
 from logmq.peers.failures import Failure, error_of, failure_of
 from logmq.peers.handshake import Identity
-from logmq.peers.link import Call
+from logmq.peers.link import Procedure
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService, Reply
 from logmq.storage.engine import Node
@@ -32,10 +32,10 @@ class Words(msgspec.Struct, frozen=True, array_like=True):
     text: str
 
 
-ECHO = Call("echo", Words, Words)
-HANG = Call("hang", Words, Words)
-FAIL = Call("fail", Words, Words)
-UNKNOWN = Call("unknown", Words, Words)
+ECHO = Procedure("echo", Words, Words)
+HANG = Procedure("hang", Words, Words)
+FAIL = Procedure("fail", Words, Words)
+UNKNOWN = Procedure("unknown", Words, Words)
 
 
 @dataclass
@@ -125,7 +125,7 @@ async def test_errors_come_as_they_are() -> None:
         with pytest.raises(RequestError, match="does not know the call 'unknown'"):
             await asking.ask(answerer.node, UNKNOWN, Words(""))
         with pytest.raises(RequestError, match="malformed"):
-            await asking.ask(answerer.node, Call("echo", int, Words), 7)
+            await asking.ask(answerer.node, Procedure("echo", int, Words), 7)
         assert (await asking.ask(answerer.node, ECHO, Words("still"))).fields == Words("still")
         await asking.close()
 

@@ -24,7 +24,7 @@ from logmq.config import Config
 from logmq.model import Format
 from logmq.protocols.first_records import ensure_topic
 from logmq.protocols.http.live.conversation import Conversation
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 from logmq.protocols.kafka.sasl import Sasl
 from logmq.security.principals import Principal
 from logmq.security.session import Method
@@ -278,8 +278,8 @@ async def test_a_topic_that_another_client_made_first(tmp_path: Path, caplog: py
 
 def test_every_change_is_audited() -> None:
     """Each call that changes something has an action."""
-    kinds = {each.name for each in OPERATIONS}
+    kinds = {each.name for each in API_ROUTES}
     reading = {kind for kind in kinds if kind.startswith("GET ")}
-    producing = {each.name for each in OPERATIONS if each.quota == "produce"}
-    audited = {each.name for each in OPERATIONS if each.action}
+    producing = {each.name for each in API_ROUTES if each.quota == "produce"}
+    audited = {each.name for each in API_ROUTES if each.action}
     assert kinds - reading - audited <= producing | {"POST /login", "POST /logout"}

@@ -11,7 +11,7 @@ from logmq.broker.groups.coordinator import GroupOverview
 from logmq.broker.groups.entries import CommittedOffset
 from logmq.broker.groups.readers import Reader
 from logmq.model import TopicPartition
-from logmq.peers.link import Call
+from logmq.peers.link import Procedure
 from logmq.peers.service import PeerService, Reply
 from logmq.storage.engine import Node
 
@@ -120,14 +120,14 @@ class EndQuestion(msgspec.Struct, frozen=True, array_like=True):
     decision: int = 0
 
 
-LIST = Call("groups.list", Nothing, ListAnswer)
-REPORT = Call("groups.report", GroupQuestion, ReportAnswer)
-OFFSETS = Call("groups.offsets", NamesQuestion, OffsetsAnswer)
-COMMIT = Call("groups.commit", GroupQuestion, Nothing)
-FORGET_OFFSETS = Call("groups.forget_offsets", GroupQuestion, Nothing)
-DELETE = Call("groups.delete", GroupQuestion, Nothing)
-FORGET_TOPIC = Call("groups.forget_topic", TopicQuestion, Nothing)
-END_TRANSACTION = Call("groups.end_transaction", EndQuestion, Nothing)
+LIST = Procedure("groups.list", Nothing, ListAnswer)
+REPORT = Procedure("groups.report", GroupQuestion, ReportAnswer)
+OFFSETS = Procedure("groups.offsets", NamesQuestion, OffsetsAnswer)
+COMMIT = Procedure("groups.commit", GroupQuestion, Nothing)
+FORGET_OFFSETS = Procedure("groups.forget_offsets", GroupQuestion, Nothing)
+DELETE = Procedure("groups.delete", GroupQuestion, Nothing)
+FORGET_TOPIC = Procedure("groups.forget_topic", TopicQuestion, Nothing)
+END_TRANSACTION = Procedure("groups.end_transaction", EndQuestion, Nothing)
 
 
 def committed_of(offsets: Offsets) -> list[Committed]:

@@ -119,7 +119,7 @@ class Verdict(Enum):
 
 
 def verdict_on(producer: Producer, last: tuple[int, int] | None) -> Verdict:
-    """Judge an append; `last` has the producer's current epoch and sequence number."""
+    """Check an append; `last` has the producer's current epoch and sequence number."""
     if last is None or producer.epoch > last[0]:
         if producer.seq == 0:
             return Verdict.NEW

@@ -9,7 +9,7 @@ import msgspec
 from logmq.broker.transactions.coordinator import Identity
 from logmq.broker.transactions.transactions import Transactions
 from logmq.model import TopicPartition
-from logmq.peers.link import Call
+from logmq.peers.link import Procedure
 from logmq.peers.peers import Asking
 from logmq.peers.routes import Routes
 from logmq.peers.service import PeerService, Reply
@@ -53,9 +53,9 @@ class PartAnswer(msgspec.Struct, frozen=True, array_like=True):
     last_decision: int = 0
 
 
-BEGIN = Call("transactions.begin", BeginQuestion, ProducerAnswer)
-TAKE_PART = Call("transactions.take_part", PartQuestion, PartAnswer)
-END = Call("transactions.end", EndQuestion, ProducerAnswer)
+BEGIN = Procedure("transactions.begin", BeginQuestion, ProducerAnswer)
+TAKE_PART = Procedure("transactions.take_part", PartQuestion, PartAnswer)
+END = Procedure("transactions.end", EndQuestion, ProducerAnswer)
 
 
 class TransactionService:

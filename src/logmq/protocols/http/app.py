@@ -18,14 +18,14 @@ from logmq.model import TopicPartition
 from logmq.protocols.http.access.guard import Guard
 from logmq.protocols.http.access.sessions import Sessions
 from logmq.protocols.http.calls.admission import admitted
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.calls.counting import count_unmatched, counted
-from logmq.protocols.http.calls.operations import Endpoint, Operation
 from logmq.protocols.http.calls.throttling import throttled
 from logmq.protocols.http.context import Context
 from logmq.protocols.http.problems import UNEXPECTED, answer_error, answer_problem, problem_of_status
 from logmq.protocols.http.requests.body_room import BodyRoom
 from logmq.protocols.http.requests.paths import Paths, route_path
-from logmq.protocols.http.routes import DURABLE_STREAM, OPERATIONS, ROUTES
+from logmq.protocols.http.routes import API_ROUTES, DURABLE_STREAM, OTHER_ROUTES
 
 if TYPE_CHECKING:
     from logmq.peers.service import PeerService
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 def make_app(context: Context) -> ASGIApp:
     """The application for a broker."""
-    app = _starlette([*_by_path(OPERATIONS, _checked), *ROUTES])
+    app = _starlette([*_by_path(API_ROUTES, _checked), *OTHER_ROUTES])
     app.state.context = context
     if context.broker.cluster.peering is not None:
         _serve_others(app, context, context.broker.cluster.peering.service)
@@ -59,8 +59,8 @@ def _serve_others(app: Starlette, context: Context, service: PeerService) -> Non
     """Answer requests forwarded by other brokers, which have made the checks. Only durable streams are forwarded."""
     from logmq.protocols.http.forwarding.forwarded import Forwarded  # noqa: PLC0415 - a lone broker does not load it
 
-    streams = [operation for operation in OPERATIONS if operation.path == DURABLE_STREAM]
-    others = _starlette(_by_path(streams, lambda operation: operation.endpoint))
+    streams = [route for route in API_ROUTES if route.path == DURABLE_STREAM]
+    others = _starlette(_by_path(streams, lambda route: route.endpoint))
     others.state = app.state
 
     def is_here() -> bool:
@@ -73,20 +73,20 @@ def _sessions(app: ASGIApp, context: Context) -> Sessions:
     return Sessions(app, context.security, context.logins, context.config, context.broker.metrics.http)
 
 
-def _checked(operation: Operation) -> Endpoint:
+def _checked(route: ApiRoute) -> Endpoint:
     """The call's endpoint, behind the checks that all calls share."""
-    endpoint = operation.endpoint
+    endpoint = route.endpoint
     for wrap in (throttled, admitted, counted):  # `counted` sees a request first
-        endpoint = wrap(operation, endpoint)
+        endpoint = wrap(route, endpoint)
     return endpoint
 
 
-def _by_path(operations: Iterable[Operation], endpoint_of: Callable[[Operation], Endpoint]) -> list[BaseRoute]:
+def _by_path(routes: Iterable[ApiRoute], endpoint_of: Callable[[ApiRoute], Endpoint]) -> list[BaseRoute]:
     """One route for each path, so that requests with another method learn which ones it takes."""
     by_path: dict[str, dict[str, Endpoint]] = {}
-    for operation in operations:
-        for path in filter(None, (operation.path, operation.alias)):
-            by_path.setdefault(path, {})[operation.method] = endpoint_of(operation)
+    for route in routes:
+        for path in filter(None, (route.path, route.alias)):
+            by_path.setdefault(path, {})[route.method] = endpoint_of(route)
     return [
         Route(route_path(path), _by_method(endpoints), methods=list(endpoints)) for path, endpoints in by_path.items()
     ]

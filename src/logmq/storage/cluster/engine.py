@@ -21,7 +21,7 @@ from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.identity import ForeignObjects, check, claim
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.lease import renew
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.restoring import restore
 from logmq.storage.cluster.services.etcd import EtcdKeys
@@ -46,7 +46,7 @@ _EVERY_INTERFACE = ("0.0.0.0", "::")
 class ClusterEngine:
     """`Engine` on an object store and etcd. Created by `open`."""
 
-    def __init__(self, member: Member, config: Config) -> None:
+    def __init__(self, member: ClusterMember, config: Config) -> None:
         self.meta = member.meta
         self.store = member.store
         self.membership = member.membership
@@ -71,7 +71,7 @@ class ClusterEngine:
             address = await own_address(config.cluster), address[1]
         with _failing_the_start("this broker cannot be announced"):
             node, leadership, presence = await _announce(keys, objects, config, address)
-        member = Member(leadership, objects, node, config, SYSTEM_CLOCK, on_lost)
+        member = ClusterMember(leadership, objects, node, config, SYSTEM_CLOCK, on_lost)
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
         stack.push_async_callback(_withdraw, leadership, presence, renewing)
         stack.push_async_callback(member.store.close)
@@ -161,7 +161,7 @@ async def _withdraw(leadership: Leadership, presence: Presence, renewing: asynci
         await leadership.keys.commit({}, {}, [DRAINS + leadership.incarnation, CHANGES + leadership.incarnation])
 
 
-def _facts(member: Member, config: Config) -> Iterator[tuple[str, str]]:
+def _facts(member: ClusterMember, config: Config) -> Iterator[tuple[str, str]]:
     led = len(member.store.partitions.lanes)
     yield "cluster", (config.cluster or "").rpartition("@")[2]
     yield "objects", config.objects or ""

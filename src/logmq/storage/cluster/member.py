@@ -37,7 +37,7 @@ _UNREADABLE_PAUSE_S = 5.0
 _TIDIED_MAX = 32
 
 
-class Member:
+class ClusterMember:
     """Polls the cluster's state and acts on it."""
 
     def __init__(

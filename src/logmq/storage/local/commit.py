@@ -31,7 +31,7 @@ from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownPartiti
 from logmq.limits import INLINE_SIZE_MAX, SPAN_SIZE_MIN
 from logmq.metrics import StorageMetrics
 from logmq.model import Format, Octets, TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Append, Appended, AppendResult
 from logmq.storage.local.checkpointer import Checkpointer
 from logmq.storage.local.files import File
@@ -113,7 +113,7 @@ class Commits:
         """Whether any commit is not durable yet."""
         return self._durable < self.journal.commit
 
-    def write(self, calls: Sequence[Call]) -> None:
+    def write(self, calls: Sequence[AppendCall]) -> None:
         """Write one commit: steps 1 and 2. Afterwards each call has its results.
 
         A sync that was started continues meanwhile and has finished afterwards. Durability: none before `sync`.
@@ -150,7 +150,7 @@ class Commits:
             calls[0].results = [failure] * len(calls[0].appends)
         self.wait_for_sync()  # even if nothing was stored: a repeated batch may be in the commit that is being synced
 
-    def _by_log(self, calls: Sequence[Call]) -> Collection[_LogAppends]:
+    def _by_log(self, calls: Sequence[AppendCall]) -> Collection[_LogAppends]:
         """Group appends by log, in order; those without a log get their result here."""
         groups: dict[Log, _LogAppends] = {}
         for call in calls:

@@ -20,7 +20,7 @@ from logmq.records.records import Record, encode
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.leadership import Leadership
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Append, Appended, Node, ProducerBatch, specs_of
 from logmq.storage.local.files import Directory
@@ -77,7 +77,7 @@ class ClusterSide:
         presence = await link.announce(BROKERS + incarnation, announcement(node, "1"), ttl_s=3600)
         config = Config(cluster_linger_ms=1)
         leadership = Leadership(link, incarnation, presence)
-        member = Member(leadership, LinkObjects(link), node, config, self.clock, _failed)
+        member = ClusterMember(leadership, LinkObjects(link), node, config, self.clock, _failed)
         await member.meta.cluster_id()
         await claim(link, LinkObjects(link))
         await member.open()

@@ -13,7 +13,7 @@ import pytest
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
 
 from logmq.limits import HTTP_LOGINS_A_USER_MAX, LOGIN_FAILURES_OF_ADDRESS, LOGIN_REQUEST_SIZE_MAX
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 
 PASSWORD = "correct horse battery"
 ALICE = ("alice", PASSWORD)
@@ -34,9 +34,9 @@ async def log_in(http: HttpStage, password: str = PASSWORD, **given: Any) -> htt
 
 async def test_nobody_gets_in_unknown(http: HttpStage) -> None:
     """Each call is answered 401 with the ways to say who one is, but for those that are everybody's."""
-    for operation in OPERATIONS:
-        name = f"{operation.method} {operation.path}"
-        answer = await http.client.request(operation.method, operation.path.replace("{", "").replace("}", ""))
+    for route in API_ROUTES:
+        name = f"{route.method} {route.path}"
+        answer = await http.client.request(route.method, route.path.replace("{", "").replace("}", ""))
         if name in OPEN:
             assert answer.status_code in {200, 204, 400}, name
             continue

@@ -20,7 +20,7 @@ from tests.unit.protocols.kafka.kafka_session import until
 from logmq.config import Config
 from logmq.errors import NotLeader, Unavailable
 from logmq.limits import FORWARDED_PIECE_SIZE
-from logmq.peers.link import Answer, Call, decoder
+from logmq.peers.link import Answer, Procedure, decoder
 from logmq.peers.service import PeerService
 from logmq.protocols.http.access.sessions import SESSION, session_of
 from logmq.protocols.http.calls.auditing import audit_creation
@@ -51,7 +51,7 @@ class Two:
         self.forwarded.serve(self.service)
 
     async def ask(
-        self, _node: Node, call: Call[Any, Any], question: Any, body: Any = (), _timeout_s: float = 1
+        self, _node: Node, call: Procedure[Any, Any], question: Any, body: Any = (), _timeout_s: float = 1
     ) -> Answer[Any]:
         if self.lost:
             raise Unavailable("the connection has ended")

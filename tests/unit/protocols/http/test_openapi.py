@@ -12,14 +12,14 @@ import msgspec
 import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 
-from logmq.protocols.http.calls.operations import Operation
+from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.description.examples import EXAMPLES
 from logmq.protocols.http.description.manual import curl_line, manual_of
 from logmq.protocols.http.description.openapi import openapi_of
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 
-DOCUMENT = openapi_of(OPERATIONS)
-CALLS = [pytest.param(each, id=f"{each.method} {each.path}") for each in OPERATIONS]
+DOCUMENT = openapi_of(API_ROUTES)
+CALLS = [pytest.param(each, id=f"{each.method} {each.path}") for each in API_ROUTES]
 
 
 def nodes(node: Any) -> Iterator[Any]:
@@ -30,24 +30,22 @@ def nodes(node: Any) -> Iterator[Any]:
         yield from nodes(each)
 
 
-@pytest.mark.parametrize("operation", CALLS)
-def test_each_call_is_described(operation: Operation) -> None:
+@pytest.mark.parametrize("route", CALLS)
+def test_each_call_is_described(route: ApiRoute) -> None:
     """With its parameters, its body, its answers and, for anything else, problem documents."""
-    call = DOCUMENT["paths"][operation.path][operation.method.lower()]
-    assert call["summary"] == operation.summary
+    call = DOCUMENT["paths"][route.path][route.method.lower()]
+    assert call["summary"] == route.summary
     assert call["description"].endswith(".")
     assert "as `" not in call["description"]
     in_path = [each["name"] for each in call["parameters"] if each["in"] == "path"]
-    assert in_path == re.findall(r"\{(\w+)\}", operation.path)
+    assert in_path == re.findall(r"\{(\w+)\}", route.path)
     in_query = {each["name"] for each in call["parameters"] if each["in"] == "query"}
-    assert in_query == {
-        field.encode_name for field in (msgspec.structs.fields(operation.query) if operation.query else ())
-    }
-    if operation.body is not None:
-        assert tuple(call["requestBody"]["content"]) == operation.body_types
-    answer = call["responses"][str(operation.status)]
-    assert tuple(answer.get("content", ())) == (() if operation.status == 204 else operation.answer_types)
-    assert {str(status) for status in operation.problems} <= set(call["responses"])
+    assert in_query == {field.encode_name for field in (msgspec.structs.fields(route.query) if route.query else ())}
+    if route.body is not None:
+        assert tuple(call["requestBody"]["content"]) == route.body_types
+    answer = call["responses"][str(route.status)]
+    assert tuple(answer.get("content", ())) == (() if route.status == 204 else route.answer_types)
+    assert {str(status) for status in route.problems} <= set(call["responses"])
     assert "default" in call["responses"]
 
 
@@ -58,7 +56,7 @@ def test_all_references_lead_somewhere() -> None:
             _, _, kind, name = node["$ref"].split("/")
             assert name in DOCUMENT["components"][kind]
     names = [call["operationId"] for methods in DOCUMENT["paths"].values() for call in methods.values()]
-    assert len(names) == len(set(names)) == len(OPERATIONS)
+    assert len(names) == len(set(names)) == len(API_ROUTES)
 
 
 def test_all_whole_numbers_are_wide() -> None:
@@ -66,25 +64,25 @@ def test_all_whole_numbers_are_wide() -> None:
     assert {node.get("format") for node in nodes(DOCUMENT) if node.get("type") == "integer"} == {"int64"}
 
 
-@pytest.mark.parametrize("operation", CALLS)
-def test_examples_are_of_the_types_that_they_stand_for(operation: Operation) -> None:
+@pytest.mark.parametrize("route", CALLS)
+def test_examples_are_of_the_types_that_they_stand_for(route: ApiRoute) -> None:
     """What is sent is what the call takes; what is answered is what it gives, no field more or less."""
-    example = EXAMPLES.get((operation.method, operation.path))
+    example = EXAMPLES.get((route.method, route.path))
     if example is None:
         return
-    if operation.body is not None:
-        msgspec.json.decode(json.dumps(example.body), type=operation.body)
-    if operation.query is not None and example.query:
+    if route.body is not None:
+        msgspec.json.decode(json.dumps(example.body), type=route.body)
+    if route.query is not None and example.query:
         given = dict(each.split("=") for each in example.query.split("&"))
-        msgspec.convert(given, operation.query, strict=False)
-    if operation.answer is not None:
-        answer = msgspec.json.decode(json.dumps(example.answer), type=operation.answer)
+        msgspec.convert(given, route.query, strict=False)
+    if route.answer is not None:
+        answer = msgspec.json.decode(json.dumps(example.answer), type=route.answer)
         assert json.loads(msgspec.json.encode(answer)) == example.answer
 
 
 def test_all_examples_are_of_calls() -> None:
     """None stays behind when its call is gone."""
-    assert set(EXAMPLES) <= {(each.method, each.path) for each in OPERATIONS}
+    assert set(EXAMPLES) <= {(each.method, each.path) for each in API_ROUTES}
 
 
 class Page(HTMLParser):

@@ -27,11 +27,11 @@ from logmq.protocols.http.live.hub import Hub, Wanted
 from logmq.protocols.http.live.start import at_offset
 from logmq.protocols.http.live.subscription import Subscription
 from logmq.protocols.http.records.decoded_records import View
-from logmq.protocols.http.routes import OPERATIONS
+from logmq.protocols.http.routes import API_ROUTES
 from logmq.security.acl import parse_rule
 from logmq.security.rule_filter import EVERY_RULE
 
-NEEDS = {operation.name: operation.rights for operation in OPERATIONS}
+NEEDS = {route.name: route.rights for route in API_ROUTES}
 
 
 @dataclass

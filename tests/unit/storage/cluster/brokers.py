@@ -15,7 +15,7 @@ from tests.simulation.cluster.world import Faults, Link, LinkObjects, LinkPresen
 from logmq.model import Format, Topic, TopicPartition
 from logmq.storage.cluster.formats import BROKERS, LANE_COUNT
 from logmq.storage.cluster.identity import claim
-from logmq.storage.cluster.member import Member
+from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.view import announcement
@@ -30,7 +30,7 @@ class Broker:
         self.name = name
         self.link = Link(world, Random(1), Faults(delay_max_s=0.002))
         self.failures: list[BaseException] = []
-        self.member: Member
+        self.member: ClusterMember
         self.presence: LinkPresence
         self._running: asyncio.Task[None] | None = None
 

@@ -17,7 +17,7 @@ from tests.simulation.stepping_clock import SteppingClock
 from tests.simulation.workload import make_append, make_spec
 
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.local import checkpoint
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
@@ -159,7 +159,7 @@ def test_files_are_synced_side_by_side_with_an_executor() -> None:
     with ThreadPoolExecutor(4) as executor:
         found = recover(disk, specs, SteppingClock(Random(2)), executor)
         commits = Commits(found.logs, found.journal, found.checkpointer, SteppingClock(Random(2)), executor)
-        commits.write([Call([make_append(spec.partition, [bytes(100 * spec.log_id)]) for spec in specs])])
+        commits.write([AppendCall([make_append(spec.partition, [bytes(100 * spec.log_id)]) for spec in specs])])
         commits.sync()
         found.checkpointer.run()
     again = recover(disk.crash(), specs, SteppingClock(Random(2)))

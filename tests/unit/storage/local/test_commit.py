@@ -12,7 +12,7 @@ from tests.simulation.workload import make_append
 
 from logmq.errors import DiskFull, UnknownPartition
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.engine import Appended
 from logmq.storage.local.commit import _publish
 from logmq.storage.local.journal import HEADER_SIZE, Kind, decode_header, decode_record
@@ -50,8 +50,8 @@ def last_kinds(machine: Machine) -> list[Kind]:
 def test_each_append_gets_its_own_offsets(machine: Machine) -> None:
     """Offsets follow call order in each partition, however calls are grouped into commits."""
     calls = [
-        Call([make_append(A, [b"one"]), make_append(B, [b"x", b"y"])]),
-        Call([make_append(A, [b"two"]), make_append(A, [b"three"])]),
+        AppendCall([make_append(A, [b"one"]), make_append(B, [b"x", b"y"])]),
+        AppendCall([make_append(A, [b"two"]), make_append(A, [b"three"])]),
     ]
     machine.session.commit(calls)
     offsets = [[(result.first_offset, result.next_offset) for result in call.results] for call in calls]  # type: ignore[union-attr]
@@ -61,14 +61,14 @@ def test_each_append_gets_its_own_offsets(machine: Machine) -> None:
 def test_one_commit_is_one_sync(machine: Machine) -> None:
     """However many partitions and calls a commit has, it needs one sync."""
     before = machine.disk.calls["sync"]
-    machine.session.commit([Call([make_append(A, [b"x"]), make_append(B, [b"y"])]) for _ in range(5)])
+    machine.session.commit([AppendCall([make_append(A, [b"x"]), make_append(B, [b"y"])]) for _ in range(5)])
     assert machine.disk.calls["sync"] - before == 1
 
 
 def test_nothing_can_be_read_before_the_sync(machine: Machine) -> None:
     """Records that could still be lost are not served; after the sync all are."""
     log = machine.session.logs[A]
-    machine.session.commits.write([Call([make_append(A, [b"one"])])])
+    machine.session.commits.write([AppendCall([make_append(A, [b"one"])])])
     chunk = log.read(0, 100, may_wait=True)
     assert chunk is not None
     assert (chunk.data, log.bounds().high_watermark) == (b"", 0)
@@ -80,7 +80,7 @@ def test_nothing_can_be_read_before_the_sync(machine: Machine) -> None:
 
 def test_an_unknown_partition_fails_alone(machine: Machine) -> None:
     """If a partition was dropped, the other appends of the commit are still stored."""
-    call = Call([make_append(TopicPartition("gone", 0), [b"x"]), make_append(A, [b"y"])])
+    call = AppendCall([make_append(TopicPartition("gone", 0), [b"x"]), make_append(A, [b"y"])])
     machine.session.commits.write([call])
     assert isinstance(call.results[0], UnknownPartition)
     assert call.results[1] == Appended(0, 5, call.results[1].timestamp_ms)  # type: ignore[union-attr]
@@ -88,7 +88,7 @@ def test_an_unknown_partition_fails_alone(machine: Machine) -> None:
 
 def test_with_atomic_an_unknown_partition_fails_all(machine: Machine) -> None:
     """An atomic call is stored completely or not at all."""
-    call = Call([make_append(A, [b"y"]), make_append(TopicPartition("gone", 0), [b"x"])], atomic=True)
+    call = AppendCall([make_append(A, [b"y"]), make_append(TopicPartition("gone", 0), [b"x"])], atomic=True)
     machine.session.commits.write([call])
     assert [type(result) for result in call.results] == [UnknownPartition] * 2
     assert machine.disk.sizes()["a.log"] == 0
@@ -110,7 +110,7 @@ def test_a_record_is_never_larger_than_the_journal_takes() -> None:
     """Parts beyond INLINE_SIZE_MAX become spans."""
     partitions = [TopicPartition("t", index) for index in range(8)]
     machine = Machine(*partitions)
-    machine.session.commit([Call([make_append(partition, [bytes(3_500)]) for partition in partitions])])
+    machine.session.commit([AppendCall([make_append(partition, [bytes(3_500)]) for partition in partitions])])
     assert last_kinds(machine) == [Kind.INLINE] * 5 + [Kind.SPAN] * 3
     machine.start(machine.disk.crash())
 
@@ -134,7 +134,7 @@ def test_without_room_one_log_fails_and_the_others_do_not(machine: Machine, erro
     """The failed append's bytes are cut off, and the next append takes their place."""
     machine.put(A, b"before")
     machine.disk.fail("write", 1, error, only="a.log", partial=True)
-    call = Call([make_append(A, [b"fails"]), make_append(B, [b"works"])])
+    call = AppendCall([make_append(A, [b"fails"]), make_append(B, [b"works"])])
     machine.session.commit([call])
     assert [type(result) for result in call.results] == [DiskFull, Appended]
     assert machine.disk.sizes()["a.log"] == 10
@@ -147,7 +147,7 @@ def test_without_room_one_log_fails_and_the_others_do_not(machine: Machine, erro
 def test_without_room_in_the_journal_all_fail(machine: Machine) -> None:
     """No log keeps bytes that are not in the journal."""
     machine.disk.fail("write", 1, errno.ENOSPC, only="journal.*")
-    call = Call([make_append(A, [b"x"]), make_append(B, [b"y"])])
+    call = AppendCall([make_append(A, [b"x"]), make_append(B, [b"y"])])
     machine.session.commit([call])
     assert [type(result) for result in call.results] == [DiskFull] * 2
     assert {machine.disk.sizes()[name] for name in ("a.log", "b.log")} == {0}
@@ -158,7 +158,7 @@ def test_without_room_in_the_journal_all_fail(machine: Machine) -> None:
 def test_other_errors_are_not_understood(machine: Machine) -> None:
     """An I/O error is raised and stops the store, and no call gets a result."""
     machine.disk.fail("write", 1, errno.EIO, only="a.log")
-    call = Call([make_append(A, [b"x"])])
+    call = AppendCall([make_append(A, [b"x"])])
     with pytest.raises(OSError):
         machine.session.commits.write([call])
     assert not any(isinstance(result, Appended) for result in call.results)

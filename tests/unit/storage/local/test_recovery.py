@@ -13,7 +13,7 @@ from tests.simulation.workload import make_append
 
 from logmq.errors import Damaged, DiskFull
 from logmq.model import TopicPartition
-from logmq.storage.calls import Call
+from logmq.storage.calls import AppendCall
 from logmq.storage.local.files import SyncFailed
 from logmq.storage.local.journal import HEADER_SIZE
 from logmq.storage.local.names import log_name
@@ -66,7 +66,7 @@ def test_an_unfinished_commit_stays_as_it_was_found(atomic: bool, kept: int) -> 
     machine = Machine(A, B, mode="interval")
     machine.put(A, b"one")
     machine.session.sync()
-    machine.session.commit([Call([make_append(A, [b"two"]), make_append(B, [bytes(5_000)])], atomic)])
+    machine.session.commit([AppendCall([make_append(A, [b"two"]), make_append(B, [bytes(5_000)])], atomic)])
     machine.disk.open("b.log").truncate(0)
     machine.restart()
     assert machine.session.report.undone_commits == 1

@@ -1,6 +1,6 @@
 """What all calls of the API have in common, as their rows in the table say.
 
-    operations.py    the row of a call
+    api_route.py     the row of a call
     counting.py      counts each request, and reports it to the audit log
     auditing.py      changes and refusals in the audit log
     admission.py     checks rights, parameters and media types

@@ -10,7 +10,7 @@ from starlette.responses import Response
 from logmq.broker.broker import Broker
 from logmq.errors import LogMQError
 from logmq.protocols.http.access.sessions import access_of
-from logmq.protocols.http.calls.operations import Endpoint, Operation
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import UnsupportedMediaType
 from logmq.protocols.http.requests.bodies import JSON, Query, media_type_of, query_of
@@ -28,15 +28,15 @@ _PARTS = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
 """The part of a path that names a resource of this type."""
 
 
-def admitted(operation: Operation, endpoint: Endpoint) -> Endpoint:
+def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     """`endpoint`, reached only by clients with the rights that the call needs, and with what it takes and returns."""
-    takes_body = operation.method in {"POST", "PUT", "PATCH"}
-    takes_json = operation.body is not None and operation.body_types == (JSON,)
-    offered = () if operation.status == _NO_CONTENT or operation.path in _PROBES else operation.answer_types
+    takes_body = route.method in {"POST", "PUT", "PATCH"}
+    takes_json = route.body is not None and route.body_types == (JSON,)
+    offered = () if route.status == _NO_CONTENT or route.path in _PROBES else route.answer_types
 
     async def admitting(request: Request) -> Response:
-        _check_rights(request, operation.rights)
-        if operation.query is None and request.scope["query_string"]:
+        _check_rights(request, route.rights)
+        if route.query is None and request.scope["query_string"]:
             query_of(request, Query)
         if takes_body:
             _check_encoding(request)

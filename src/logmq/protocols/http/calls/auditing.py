@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.protocols.http.access.sessions import session_of
-from logmq.protocols.http.calls.operations import Operation
+from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.context import context_of
 from logmq.security.acl import Rule
 from logmq.security.audit import ActorBefore
@@ -45,10 +45,10 @@ async def audit_rules(request: Request, change: str, rules: Iterable[Rule]) -> N
         _done(request, "acl.change")
 
 
-def audit_done(request: Request, operation: Operation, response: Response) -> None:
+def audit_done(request: Request, route: ApiRoute, response: Response) -> None:
     """Audit a call that was answered, unless it was a redirect or an error, which change nothing."""
-    if operation.action is not None and not operation.audited_by_handler and response.status_code < _REDIRECTED:
-        _done(request, operation.action)
+    if route.action is not None and not route.audited_by_handler and response.status_code < _REDIRECTED:
+        _done(request, route.action)
 
 
 def _done(request: Request, action: str) -> None:
@@ -58,10 +58,10 @@ def _done(request: Request, action: str) -> None:
     context_of(request).security.audit.done(actor, action, _target(request))
 
 
-def audit_refused(request: Request, operation: Operation, error: LogMQError) -> None:
+def audit_refused(request: Request, route: ApiRoute, error: LogMQError) -> None:
     """Audit a call that was refused."""
     if isinstance(error, NotAuthorized):
-        action = operation.action or operation.name
+        action = route.action or route.name
         context_of(request).security.audit.refused(session_of(request), action, str(error), _target(request))
 
 

@@ -7,27 +7,27 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from logmq.errors import LogMQError
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.calls.auditing import audit_done, audit_refused, note_principal
-from logmq.protocols.http.calls.operations import Endpoint, Operation
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import UNEXPECTED, Problem, problem_of
 
 
-def counted(operation: Operation, endpoint: Endpoint) -> Endpoint:
+def counted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     """`endpoint`, with its requests counted under the call's method and path."""
 
     async def counting(request: Request) -> Response:
         context = context_of(request)
-        requests = context.broker.metrics.http[operation.name]
+        requests = context.broker.metrics.http[route.name]
         note_principal(request)
         began = context.clock.monotonic()
         try:
             response = await endpoint(request)
-            audit_done(request, operation, response)
+            audit_done(request, route, response)
             return response
         except LogMQError as error:
             requests.failed(problem_of(error).code)
-            audit_refused(request, operation, error)
+            audit_refused(request, route, error)
             raise
         except ClientDisconnect:
             raise

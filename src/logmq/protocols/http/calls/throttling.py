@@ -18,7 +18,7 @@ from starlette.responses import Response, StreamingResponse
 from logmq.errors import Throttled
 from logmq.limits import HTTP_QUOTA_WAIT_MAX_S
 from logmq.protocols.http.access.sessions import session_of
-from logmq.protocols.http.calls.operations import Endpoint, Operation
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.security.buckets import Bucket
 
 _MORE = {
@@ -27,9 +27,9 @@ _MORE = {
 }
 
 
-def throttled(operation: Operation, endpoint: Endpoint) -> Endpoint:
+def throttled(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     """`endpoint`, held to its user's quotas."""
-    quota = operation.quota
+    quota = route.quota
     if quota is None:
         return endpoint
 

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, TypeAlias
 
 from logmq.protocols.http.access.sessions import OPEN_PATHS
-from logmq.protocols.http.calls.operations import Operation
+from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.description.examples import EXAMPLES, PARTS_OF_PATHS
 from logmq.protocols.http.description.schemas import Schemas
 from logmq.protocols.http.problems import MEDIA_TYPE, Problem
@@ -47,9 +47,9 @@ _SECURITY: Node = {
 """Ways to log in. Without authentication none is needed, so the document also allows that."""
 
 
-def openapi_of(operations: Iterable[Operation]) -> Node:
+def openapi_of(routes: Iterable[ApiRoute]) -> Node:
     """The document, ready to be encoded as JSON."""
-    calls = sorted(operations, key=lambda each: list(_SUBJECTS).index(each.subject))
+    calls = sorted(routes, key=lambda each: list(_SUBJECTS).index(each.subject))
     kinds = [kind for each in calls for kind in (each.query, each.body, each.answer)]
     schemas = Schemas(_distinct([Problem, *kinds, ErrorAnswer]))
     queries = {kind: schemas.forget(kind) for kind in _distinct(each.query for each in calls)}
@@ -85,39 +85,39 @@ def _distinct(kinds: Iterable[Any]) -> list[Any]:
     return found
 
 
-def operation_id(operation: Operation) -> str:
+def operation_id(route: ApiRoute) -> str:
     """The name of a call, used by client generators."""
-    words = [operation.method.lower(), *re.findall(r"[a-z0-9_]+", operation.path)]
+    words = [route.method.lower(), *re.findall(r"[a-z0-9_]+", route.path)]
     return "_".join(words)
 
 
-def _call(operation: Operation, parameters: Sequence[Node], schemas: Schemas) -> Node:
+def _call(route: ApiRoute, parameters: Sequence[Node], schemas: Schemas) -> Node:
     call: Node = {
-        "operationId": operation_id(operation),
-        "tags": [operation.subject],
-        "summary": operation.summary,
-        "description": _description(operation),
+        "operationId": operation_id(route),
+        "tags": [route.subject],
+        "summary": route.summary,
+        "description": _description(route),
         "parameters": parameters,
-        "responses": _answers(operation, schemas, has_inputs=bool(parameters) or operation.body is not None),
+        "responses": _answers(route, schemas, has_inputs=bool(parameters) or route.body is not None),
     }
-    example = EXAMPLES.get((operation.method, operation.path))
+    example = EXAMPLES.get((route.method, route.path))
     if example is not None and example.query:
         call["x-example-query"] = example.query
-    if operation.path in OPEN_PATHS:
+    if route.path in OPEN_PATHS:
         call["security"] = [{}]
-    if operation.body is not None or (operation.method in {"POST", "PUT"} and operation.subject != "Access"):
-        call["requestBody"] = _body(operation, schemas)
+    if route.body is not None or (route.method in {"POST", "PUT"} and route.subject != "Access"):
+        call["requestBody"] = _body(route, schemas)
     return call
 
 
-def _description(operation: Operation) -> str:
-    text = " ".join((inspect.getdoc(operation.endpoint) or "").split())
-    return _REFERENCE.sub("", text) or f"{operation.summary}."
+def _description(route: ApiRoute) -> str:
+    text = " ".join((inspect.getdoc(route.endpoint) or "").split())
+    return _REFERENCE.sub("", text) or f"{route.summary}."
 
 
-def _path_parameters(operation: Operation) -> list[Node]:
+def _path_parameters(route: ApiRoute) -> list[Node]:
     found = []
-    for name in re.findall(r"\{(\w+)\}", operation.path):
+    for name in re.findall(r"\{(\w+)\}", route.path):
         part = PARTS_OF_PATHS[name]
         schema: Node = {"type": "string", "minLength": 1}
         if part.pattern is not None:
@@ -141,39 +141,39 @@ def _query_parameters(query: Node) -> list[Node]:
     return found
 
 
-def _body(operation: Operation, schemas: Schemas) -> Node:
-    example = EXAMPLES.get((operation.method, operation.path))
+def _body(route: ApiRoute, schemas: Schemas) -> Node:
+    example = EXAMPLES.get((route.method, route.path))
     content: dict[str, Node] = {}
-    for media_type in operation.body_types:
-        node = _content(media_type, operation.body, schemas)
+    for media_type in route.body_types:
+        node = _content(media_type, route.body, schemas)
         if example is not None and example.body is not None and media_type == example.body_type:
             node["example"] = example.body
         content[media_type] = node
-    return {"required": operation.body is not None, "content": content}
+    return {"required": route.body is not None, "content": content}
 
 
-def _answers(operation: Operation, schemas: Schemas, *, has_inputs: bool) -> Node:
-    kind = "RestProxyProblem" if operation.subject == _REST_PROXY else "Problem"
+def _answers(route: ApiRoute, schemas: Schemas, *, has_inputs: bool) -> Node:
+    kind = "RestProxyProblem" if route.subject == _REST_PROXY else "Problem"
     problem = {"$ref": f"#/components/responses/{kind}"}
-    failures = sorted({*operation.problems, *([400] if has_inputs else []), *([429] if operation.quota else [])})
+    failures = sorted({*route.problems, *([400] if has_inputs else []), *([429] if route.quota else [])})
     return {
-        **{str(status): _answer(operation, status, schemas) for status in (operation.status, *operation.statuses)},
+        **{str(status): _answer(route, status, schemas) for status in (route.status, *route.statuses)},
         **{str(status): problem for status in failures},
         "default": problem,
     }
 
 
-def _answer(operation: Operation, status: int, schemas: Schemas) -> Node:
+def _answer(route: ApiRoute, status: int, schemas: Schemas) -> Node:
     answer: Node = {"description": HTTPStatus(status).phrase}
     if status in _NO_CONTENT:
         return answer
-    answer["content"] = {each: _content(each, operation.answer, schemas) for each in operation.answer_types}
-    if operation.subject == _REST_PROXY and operation.body is not None:  # they include errors of single records
+    answer["content"] = {each: _content(each, route.answer, schemas) for each in route.answer_types}
+    if route.subject == _REST_PROXY and route.body is not None:  # they include errors of single records
         for node in answer["content"].values():
             node["schema"] = {"anyOf": [node["schema"], schemas.of(ErrorAnswer)]}
-    example = EXAMPLES.get((operation.method, operation.path))
-    if status == operation.status and example is not None and example.answer is not None:
-        answer["content"][operation.answer_types[0]]["example"] = example.answer
+    example = EXAMPLES.get((route.method, route.path))
+    if status == route.status and example is not None and example.answer is not None:
+        answer["content"][route.answer_types[0]]["example"] = example.answer
     return answer
 
 
@@ -199,7 +199,7 @@ def _problem(schemas: Schemas) -> Node:
     }
 
 
-def _rest_proxy_problem(schemas: Schemas, calls: Iterable[Operation]) -> Node:
+def _rest_proxy_problem(schemas: Schemas, calls: Iterable[ApiRoute]) -> Node:
     """The errors of these calls, in the type of the answer. Requests refused before the call get a problem document."""
     types = _distinct(kind for each in calls if each.subject == _REST_PROXY for kind in each.answer_types)
     return {

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logmq.peers.link import Call
+from logmq.peers.link import Procedure
 
 Headers = list[tuple[bytes, bytes]]
 
@@ -55,6 +55,6 @@ class Nothing(msgspec.Struct, frozen=True, array_like=True):
     """An empty reply."""
 
 
-HTTP = Call("http", Question, Answer)
-HTTP_MORE = Call("http_more", Numbered, More)
-HTTP_END = Call("http_end", Numbered, Nothing)
+HTTP = Procedure("http", Question, Answer)
+HTTP_MORE = Procedure("http_more", Numbered, More)
+HTTP_END = Procedure("http_end", Numbered, Nothing)

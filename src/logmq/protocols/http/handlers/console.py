@@ -18,7 +18,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from logmq.protocols.http.calls.operations import Endpoint, Operation
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.requests.negotiation import weights_of
 
 _DIRECTORY = Path(__file__).parents[1] / "console"
@@ -45,18 +45,18 @@ _ASSET_HEADERS = {
 }
 
 
-def console_routes(operations: Iterable[Operation]) -> list[BaseRoute]:
-    """The routes of the console. The list for curl shows `operations`."""
+def console_routes(routes: Iterable[ApiRoute]) -> list[BaseRoute]:
+    """The routes of the console. The list for curl shows `routes`."""
     return [
-        Route("/", _front_page(operations), methods=["GET"]),
+        Route("/", _front_page(routes), methods=["GET"]),
         Route("/console/assets/{name}", _show_asset, methods=["GET"]),
     ]
 
 
-def _front_page(operations: Iterable[Operation]) -> Endpoint:
+def _front_page(routes: Iterable[ApiRoute]) -> Endpoint:
     async def endpoint(request: Request) -> Response:
         if not weights_of(request, "accept").get("text/html"):
-            return PlainTextResponse(_list_of(request, operations), headers={"Vary": "Accept"})
+            return PlainTextResponse(_list_of(request, routes), headers={"Vary": "Accept"})
         page = _files().get("index.html")
         if page is None:
             return PlainTextResponse(
@@ -104,8 +104,8 @@ def _answer(request: Request, file: _File, headers: Mapping[str, str]) -> Respon
     )
 
 
-def _list_of(request: Request, operations: Iterable[Operation]) -> str:
-    lines = [f"{each.method:<6} {each.path:<36} {each.summary}" for each in operations]
+def _list_of(request: Request, routes: Iterable[ApiRoute]) -> str:
+    lines = [f"{each.method:<6} {each.path:<36} {each.summary}" for each in routes]
     base = str(request.base_url).rstrip("/")
     return "\n".join(
         [

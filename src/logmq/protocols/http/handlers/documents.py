@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
-from logmq.protocols.http.calls.operations import Operation
+from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.requests.bodies import JSON
 from logmq.protocols.http.requests.negotiation import is_known
 
@@ -25,9 +25,9 @@ _POLICY = (
 )
 
 
-def document_routes(operations: Iterable[Operation]) -> list[BaseRoute]:
+def document_routes(routes: Iterable[ApiRoute]) -> list[BaseRoute]:
     """The routes of the documentation of these calls."""
-    documents = Documents(tuple(operations))
+    documents = Documents(tuple(routes))
     return [
         Route("/openapi.json", documents.show_openapi, methods=["GET"]),
         Route("/docs", documents.show_manual, methods=["GET"]),
@@ -47,8 +47,8 @@ class _Texts:
 class Documents:
     """Generates the documents at the first request, in a thread: it takes a tenth of a second."""
 
-    def __init__(self, operations: tuple[Operation, ...]) -> None:
-        self._operations = operations
+    def __init__(self, routes: tuple[ApiRoute, ...]) -> None:
+        self._routes = routes
         self._texts: _Texts | None = None
 
     async def show_openapi(self, request: Request) -> Response:
@@ -75,7 +75,7 @@ class Documents:
         from logmq.protocols.http.description.manual import BASE, manual_of  # noqa: PLC0415
         from logmq.protocols.http.description.openapi import openapi_of  # noqa: PLC0415
 
-        document = openapi_of(self._operations)
+        document = openapi_of(self._routes)
         return _Texts(msgspec.json.encode(document), manual_of(document), BASE, _STYLE.read_bytes())
 
 

@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from logmq.errors import LogMQError
 from logmq.protocols.http.access.sessions import access_of, session_of
-from logmq.protocols.http.calls.operations import Endpoint
+from logmq.protocols.http.calls.api_route import Endpoint
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput, NotFound, UnsupportedMediaType
 from logmq.protocols.http.records.new_records import nth_record

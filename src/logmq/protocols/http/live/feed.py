@@ -22,7 +22,7 @@ from logmq.protocols.http.live.reader import Reader
 _log = logging.getLogger(__name__)
 
 
-class Member(Protocol):
+class FeedSubscriber(Protocol):
     """The feed's view of a subscriber."""
 
     def write(self, events: bytes) -> None:
@@ -35,46 +35,46 @@ class Member(Protocol):
 
 
 class Feed:
-    """Waits, reads and encodes once, and passes the same bytes to each member.
+    """Waits, reads and encodes once, and passes the same bytes to each subscriber.
 
-    It pauses between two rounds, so that a fast topic has many records in each, sent with few writes per member. And
-    after each read it sleeps for as long as that took, so that members never use more than half of the event loop.
+    It pauses between two rounds, so that a fast topic has many records in each, sent with few writes per subscriber.
+    After each read it sleeps for as long as that took, so that subscribers never use more than half of the event loop.
     """
 
     def __init__(self, broker: Broker, reader: Reader, *, sampled: bool) -> None:
-        """Starts to read when the first member joins. A sampled feed pauses for longer, to have more to choose from."""
+        """Reads once the first subscriber joins. A sampled feed pauses for longer, to have more to choose from."""
         self._broker = broker
         self._reader = reader
         self._pause_s = LIVE_SAMPLED_PAUSE_S if sampled else LIVE_PAUSE_S
-        self._members: dict[Member, None] = {}
+        self._subscribers: dict[FeedSubscriber, None] = {}
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self._quiet_since = 0.0
 
     @property
     def positions(self) -> Positions:
-        """The position that all members share."""
+        """The position that all subscribers share."""
         return self._reader.positions
 
     def __len__(self) -> int:
-        return len(self._members)
+        return len(self._subscribers)
 
     def begin_at(self, positions: Positions) -> None:
-        """Set the position before the first member joins."""
-        assert not self._members
+        """Set the position before the first subscriber joins."""
+        assert not self._subscribers
         self.positions.update(positions)
 
-    def join(self, member: Member) -> None:
-        """Add a member, which gets everything from `positions` on."""
-        self._members[member] = None
+    def join(self, subscriber: FeedSubscriber) -> None:
+        """Add a subscriber, which gets everything from `positions` on."""
+        self._subscribers[subscriber] = None
         if self._task is None:
             self._quiet_since = self._loop.time()
             self._task = self._loop.create_task(self._run())
 
-    def leave(self, member: Member) -> None:
-        """Remove a member."""
-        self._members.pop(member, None)
-        if not self._members and self._task is not None:
+    def leave(self, subscriber: FeedSubscriber) -> None:
+        """Remove a subscriber."""
+        self._subscribers.pop(subscriber, None)
+        if not self._subscribers and self._task is not None:
             self._task.cancel()
             self._task = None
 
@@ -93,8 +93,8 @@ class Feed:
 
     def _end(self, error: LogMQError) -> None:
         self._task = None
-        for member in list(self._members):
-            member.end(error)
+        for subscriber in list(self._subscribers):
+            subscriber.end(error)
 
     async def _wait(self) -> bool:
         """Wait for a while until there is something to read. Raises: LogMQError: the stream cannot continue."""
@@ -119,11 +119,11 @@ class Feed:
         await asyncio.sleep(self._pause_s)
 
     async def _publish(self, events: bytes) -> None:
-        """Send events to the current members: one that joins meanwhile has already seen them."""
+        """Send events to the current subscribers: one that joins meanwhile has already seen them."""
         if not events:
             return
         self._quiet_since = self._loop.time()
-        for number, member in enumerate(list(self._members), 1):
-            member.write(events)
+        for number, subscriber in enumerate(list(self._subscribers), 1):
+            subscriber.write(events)
             if number % LIVE_TURN_COUNT == 0:
                 await asyncio.sleep(0)

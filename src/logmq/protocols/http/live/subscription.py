@@ -1,6 +1,6 @@
 """One subscriber: reads by itself until it reaches the position of a feed, and then joins that.
 
-begin -> catching up -> member of a feed -> ended: the client left, the broker stops, an error, or it was too slow
+begin -> catching up -> served by a feed -> ended: the client left, the broker stops, an error, or it was too slow
              ^----------------' its user has read more than its quota allows
 """
 

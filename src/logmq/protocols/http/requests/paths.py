@@ -38,7 +38,7 @@ register_url_convertor("segment", Segment())
 
 
 def route_path(path: str) -> str:
-    """An operation's path in the syntax of routes: its `{names}` become segments."""
+    """The path of an `ApiRoute` in Starlette's syntax: its `{names}` become segments."""
     return _NAME.sub(r"{\1:segment}", path)
 
 

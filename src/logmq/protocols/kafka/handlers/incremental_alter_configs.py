@@ -21,7 +21,7 @@ from logmq.protocols.kafka.handlers.alter_configs import Alteration, Changes, al
 from logmq.protocols.kafka.messages import Fields
 
 
-class Operation(IntEnum):
+class ConfigOperation(IntEnum):
     """A change of a setting."""
 
     SET = 0
@@ -42,15 +42,15 @@ def _of_topic(resource: Any, topic: Topic, context: Context) -> Changes:
 def _of_group(resource: Any, _own: Mapping[str, int]) -> Changes:
     """The new values of a group's settings, none of which is a list. Raises: ApiError."""
     for config in resource.configs:
-        if config.config_operation not in {Operation.SET, Operation.DELETE}:
+        if config.config_operation not in {ConfigOperation.SET, ConfigOperation.DELETE}:
             raise ApiError(ErrorCode.invalid_config, f"{shown(config.name)} is no list: only set or delete it.")
-        if config.config_operation == Operation.SET and config.value is None:
+        if config.config_operation == ConfigOperation.SET and config.value is None:
             raise ApiError(ErrorCode.invalid_config, f"Null value not supported for: {shown(config.name)}")
     return {config.name: None if _is_reset(config) else str(config.value) for config in resource.configs}
 
 
 def _is_reset(config: Any) -> bool:
-    return bool(config.config_operation == Operation.DELETE)
+    return bool(config.config_operation == ConfigOperation.DELETE)
 
 
 _ALTERATION = Alteration(_of_topic, _of_group, _is_reset)
@@ -60,20 +60,20 @@ def _new_value(config: Any, topic: Topic, context: Context) -> str | None:
     """The new value of a setting; None to follow the broker. Raises: ApiError, InvalidSetting."""
     check_names([config.name])
     operation, value = config.config_operation, config.value
-    if operation == Operation.DELETE:
+    if operation == ConfigOperation.DELETE:
         return None
-    if operation not in tuple(Operation):
+    if operation not in tuple(ConfigOperation):
         raise ApiError(ErrorCode.invalid_request, f"Unknown operation {operation} for {config.name}.")
     if value is None:
         raise ApiError(ErrorCode.invalid_config, f"Null value not supported for: {config.name}")
-    if operation == Operation.SET:
+    if operation == ConfigOperation.SET:
         return str(value)
     if TOPIC_CONFIGS[config.name].type is not Type.LIST:
-        name = Operation(operation).name
+        name = ConfigOperation(operation).name
         raise ApiError(ErrorCode.invalid_config, f"Can't {name} to key {config.name} because its type is not LIST.")
     words = _words(value_of(topic, config.name, context.config))
     given = _words(value)
-    if operation == Operation.APPEND:
+    if operation == ConfigOperation.APPEND:
         return ",".join(words + [word for word in given if word not in words])
     return ",".join([word for word in words if word not in given])
 

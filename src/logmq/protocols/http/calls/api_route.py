@@ -16,7 +16,7 @@ Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
 
 @dataclass(frozen=True, slots=True)
-class Operation:
+class ApiRoute:
     """One call. `body` and `answer` are types for msgspec; None if there is none, or if it is not JSON."""
 
     method: str

@@ -49,8 +49,8 @@ def _can_go_on(session: KafkaSession) -> bool:
 
 
 async def _prepare(staged: Stage) -> Callable[[bytes], Awaitable[None]]:
-    await staged.broker.create_topic("t", format=Format.BATCH, partition_count=2)
-    await staged.broker.create_topic("p", format=Format.PLAIN, partition_count=1)
+    await staged.broker.topics.create("t", format=Format.BATCH, partition_count=2)
+    await staged.broker.topics.create("p", format=Format.PLAIN, partition_count=1)
     return _Client(staged).feed
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -18,7 +18,7 @@ from logmq.broker.producer_ids import ProducerIds
 from logmq.broker.table_log import TableLog
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.transactions import Coordination, Transactions
-from logmq.broker.transactions.units import Offsets, Units
+from logmq.broker.transactions.units import Units
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import (
@@ -37,9 +37,7 @@ from logmq.metrics import Metrics
 from logmq.model import OFFSETS_TOPIC, Format, Topic, TopicPartition
 from logmq.records import batches
 from logmq.records.records import decode
-from logmq.storage.engine import Append, Appended, LogStore, Membership, Meta, Node, Records
-from logmq.storage.overview import Overview
-from logmq.storage.statistics import RecoveryStatistics, StoreStatistics
+from logmq.storage.engine import Inspectable, LogStore, Membership, Meta, Node, Records
 
 if TYPE_CHECKING:
     from logmq.peers.routes import Routes
@@ -61,11 +59,14 @@ class Broker:
         cluster: Cluster,
     ) -> None:
         self.cluster_id = cluster_id
-        self._producer_ids = ProducerIds(meta)
+        self.producer_ids = ProducerIds(meta)
         self._own_store = store
+        self.store: Inspectable = store
+        """What this broker's own store tells about itself."""
         self.led: Records = store
         """The records of partitions that this broker leads; for any other the result is NotLeader."""
-        self._topics = topics
+        self.topics = topics
+        """Their names and settings. To drop one with its committed offsets, call `drop_topic`."""
         self._clock = clock
         self.started_ms = clock.now_ms()
         self.metrics = Metrics(store.metrics)
@@ -76,8 +77,7 @@ class Broker:
         self.cluster = cluster
         """Which brokers there are, and who leads what."""
         self._routed = cluster.routed
-        self._store: LogStore = cluster.routed or store
-        self.records: Records = self._store
+        self.records: Records = cluster.routed or store
         """The records of all partitions. Whoever appends has asked `check_producible` before."""
         self.group_admin: Administration = cluster.group_admin
         """Administration of the groups of all brokers."""
@@ -87,7 +87,7 @@ class Broker:
             topics,
             groups,
             self.group_admin,
-            self.new_producer_id,
+            self.producer_ids.next,
             clock,
             partition_count=1 if cluster.peering is None else GROUP_PARTITION_COUNT,
         )
@@ -96,7 +96,8 @@ class Broker:
         """The coordinators of all transactional ids."""
         if cluster.routes is not None and cluster.peering is not None:
             self.coordination = _routed(self.transactions, cluster.routes, cluster.peering)
-        self._units = Units(store, self.records, groups, self.group_admin, self.coordination, self.find_transactions)
+        self.units = Units(store, self.records, groups, self.group_admin, self.coordination, self.find_transactions)
+        """Transactions of clients without a transactional id."""
         self._following: set[asyncio.Task[None]] = set()
 
     @classmethod
@@ -135,7 +136,7 @@ class Broker:
     # -- other brokers -----------------------------------------------------------------------------------------------
 
     def _reload_topics(self) -> None:
-        self._follow(self._topics.reload())
+        self._follow(self.topics.reload())
         self._follow(self.groups.settings.reload())
 
     def _forget_topics(self, names: set[str]) -> None:
@@ -179,45 +180,7 @@ class Broker:
         """Whether appends to all of these can be atomic."""
         return self._routed is None or self._routed.has_one_leader(partitions)
 
-    async def find_topic(self, name: str) -> Topic:
-        """The topic of this name, even if another broker created it a moment ago. Raises: as `topic`, Unavailable."""
-        return await self._topics.find(name)
-
-    async def refresh_topics(self) -> None:
-        """Learn of all topics that other brokers created before this call. Raises: Unavailable."""
-        await self._topics.refresh()
-
     # -- topics ------------------------------------------------------------------------------------------------------
-
-    def topic(self, name: str) -> Topic:
-        """The topic of this name. Raises: InvalidTopicName, UnknownTopic."""
-        return self._topics.get(name)
-
-    def topics(self) -> list[Topic]:
-        """All topics by name, including internal ones."""
-        return list(self._topics)
-
-    async def create_topic(
-        self,
-        name: str,
-        *,
-        format: Format,
-        partition_count: int | None = None,
-        overrides: Mapping[str, str] | None = None,
-    ) -> Topic:
-        """Create a topic, with the default number of partitions if none is given. Raises: as `Topics.create`."""
-        return await self._topics.create(name, format, partition_count, overrides or {}, internal=False)
-
-    def check_new_topic(
-        self, name: str, *, partition_count: int | None = None, overrides: Mapping[str, str] | None = None
-    ) -> int:
-        """How many partitions `create_topic` would give a topic. Raises: what that would raise."""
-        count, _ = self._topics.check_new(name, partition_count, overrides or {}, internal=False)
-        return count
-
-    async def ensure_topic(self, name: str, *, format: Format) -> tuple[Topic, bool]:
-        """The topic, created if missing, and whether this call created it. Raises: as `Topics.ensure`."""
-        return await self._topics.ensure(name, format)
 
     async def ask_table_leader(self, name: str, there: Callable[[Node], Awaitable[T]], *, once: bool) -> T | None:
         """Send a request to the broker that leads an internal table, created if missing.
@@ -225,7 +188,7 @@ class Broker:
         Returns None if this broker leads it. Waits while nobody does. With `once`, never resends what may have been
         carried out. Raises: NotLeader, DiskFull, Unavailable, and what `there` raises.
         """
-        await _ensure_internal(self._topics, name)
+        await _ensure_internal(self.topics, name)
         if self.cluster.routes is None:
             return None
 
@@ -239,7 +202,7 @@ class Broker:
 
         Raises: DiskFull, Unavailable.
         """
-        await _ensure_internal(self._topics, name)
+        await _ensure_internal(self.topics, name)
         return TableLog(self._own_store, name)
 
     def on_table_moved(self, name: str, callback: Callable[[], None]) -> None:
@@ -251,34 +214,10 @@ class Broker:
 
         self._own_store.on_led(on_led)
 
-    @property
-    def topics_version(self) -> int:
-        """Grows with every change of any topic."""
-        return self._topics.version
-
-    async def alter_topic(
-        self, name: str, *, partition_count: int | None = None, overrides: Mapping[str, str] | None = None
-    ) -> Topic:
-        """Add partitions and change settings; the value `default` resets one. Raises: as `Topics.alter`."""
-        return await self._topics.alter(name, partition_count, overrides or {})
-
     async def drop_topic(self, name: str) -> None:
         """Delete a topic, its records and the offsets committed for it. Raises: as `Topics.drop`."""
-        await self._topics.drop(name)
+        await self.topics.drop(name)
         await self.group_admin.forget_topic(name)
-
-    def store_statistics(self) -> StoreStatistics:
-        """What the store holds now, and what is waiting for it."""
-        return self._store.store_statistics()
-
-    async def cluster_overview(self) -> Overview | None:
-        """See `LogStore.overview`. Raises: Unavailable."""
-        return await self._own_store.overview()
-
-    @property
-    def recovery(self) -> RecoveryStatistics:
-        """How the store was opened."""
-        return self._store.recovery
 
     # -- records -----------------------------------------------------------------------------------------------------
 
@@ -287,7 +226,7 @@ class Broker:
 
         Raises: InvalidTopicName, UnknownTopic, UnknownPartition, InternalTopic, KeyMissing.
         """
-        topic = self._topics.check_partition(partition)
+        topic = self.topics.check_partition(partition)
         if topic.internal:
             raise InternalTopic(topic.name)
         if not keyed and topic.settings.is_compacted:
@@ -297,11 +236,7 @@ class Broker:
     async def trim(self, partition: TopicPartition, offset: int) -> int:
         """See `Records.trim`. Raises: UnknownTopic, UnknownPartition, InternalTopic, Unavailable."""
         self.check_producible(partition, keyed=True)
-        return await self._store.trim(partition, offset)
-
-    async def new_producer_id(self) -> int:
-        """An id that was never given to another producer. Raises: DiskFull, Unavailable."""
-        return await self._producer_ids.next()
+        return await self.records.trim(partition, offset)
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> tuple[int, int]:
         """Offset and timestamp of the first record at or after `timestamp_ms`; -1 and -1 if there is none.
@@ -311,11 +246,11 @@ class Broker:
 
         Raises: UnknownTopic, UnknownPartition, Damaged, Unavailable.
         """
-        offset = await self._store.find_timestamp(partition, timestamp_ms)
-        if offset >= self._store.bounds(partition).high_watermark:
+        offset = await self.records.find_timestamp(partition, timestamp_ms)
+        if offset >= self.records.bounds(partition).high_watermark:
             return -1, -1
-        if self._topics.get(partition.topic).format is Format.PLAIN:
-            chunk = await self._store.read(partition, offset, 1)
+        if self.topics.get(partition.topic).format is Format.PLAIN:
+            chunk = await self.records.read(partition, offset, 1)
             times = [mark.timestamp_ms for mark in chunk.marks if mark.offset > offset]
             return offset, times[0] if times else timestamp_ms
         return await self._find_record(partition, offset, timestamp_ms)
@@ -326,7 +261,7 @@ class Broker:
         That of the last append is usually the largest. But producers date their records, so a larger one may lie
         anywhere before it. Raises: as `find_timestamp`.
         """
-        largest_ms, step = self._store.statistics(partition).last_append_ms or 0, 1
+        largest_ms, step = self.records.statistics(partition).last_append_ms or 0, 1
         while await self._has_timestamp(partition, largest_ms + step):
             largest_ms += step
             step *= 2
@@ -337,11 +272,11 @@ class Broker:
 
     async def _has_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> bool:
         """Whether there is a record of this time or later."""
-        found = await self._store.find_timestamp(partition, timestamp_ms)
-        return found < self._store.bounds(partition).high_watermark
+        found = await self.records.find_timestamp(partition, timestamp_ms)
+        return found < self.records.bounds(partition).high_watermark
 
     async def _find_record(self, partition: TopicPartition, offset: int, timestamp_ms: int) -> tuple[int, int]:
-        while (chunk := await self._store.read(partition, offset, READ_SIZE, uncommitted=True)).data:
+        while (chunk := await self.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
             for position, header in batches.headers(chunk.data):
                 if header.max_timestamp_ms < timestamp_ms and header.is_dated:
                     continue
@@ -357,63 +292,33 @@ class Broker:
 
     async def find_transactions(self) -> None:
         """Create the table of transactional ids if it is missing, or learn of it. Raises: DiskFull, Unavailable."""
-        await self.transactions.create(lambda name, count: _ensure_internal(self._topics, name, count))
-
-    async def store_unit(self, appends: Sequence[Append], offsets: Offsets) -> list[Appended]:
-        """Store records in several partitions, and the offsets of groups: all of it or nothing.
-
-        Durability: when it returns, as for an append. Raises: SeveralLeaders: some of the topics are plain, whose
-        partitions have several leaders; GroupHasMembers, NotLeader, DiskFull, Throttled, Unavailable.
-        """
-        return await self._units.store(appends, offsets)
+        await self.transactions.create(lambda name, count: _ensure_internal(self.topics, name, count))
 
     # -- committed offsets -------------------------------------------------------------------------------------------
 
-    def check_partition(self, partition: TopicPartition) -> Topic:
-        """The topic of a partition that exists. Raises: InvalidTopicName, UnknownTopic, UnknownPartition."""
-        return self._topics.check_partition(partition)
-
-    async def commit_offset(self, group: str, partition: TopicPartition, offset: int) -> None:
-        """Set a group's offset, on behalf of an administrator. Durability: as an append, when it returns.
+    async def commit_offsets(self, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Set a group's offsets, all or none, on behalf of an administrator. Durability: as an append.
 
         Raises: InvalidGroupName, GroupHasMembers, UnknownTopic, UnknownPartition, DiskFull, Throttled, Unavailable.
         """
-        await self.commit_offsets(group, {partition: offset})
-
-    async def commit_offsets(self, group: str, offsets: Mapping[TopicPartition, int]) -> None:
-        """As `commit_offset`, for several partitions at once: all of them or none."""
         for partition in offsets:
-            self._topics.check_partition(partition)
+            self.topics.check_partition(partition)
         now_ms = self._clock.now_ms()
         committed = {partition: CommittedOffset(offset, now_ms) for partition, offset in offsets.items()}
         await self.group_admin.commit(group, committed)
-
-    async def forget_offsets(self, group: str, partitions: Sequence[TopicPartition]) -> None:
-        """Delete a group's offsets for partitions of topics that no member reads. Durability: as `commit_offset`.
-
-        Raises: InvalidGroupName, UnknownGroup, GroupHasMembers, DiskFull, Throttled, Unavailable.
-        """
-        await self.group_admin.forget_offsets(group, partitions)
 
     async def committed_offset(self, group: str, partition: TopicPartition) -> int | None:
         """The offset that a group committed; None if it never did.
 
         Raises: UnknownTopic, UnknownPartition, OffsetsLost.
         """
-        self._topics.check_partition(partition)
+        self.topics.check_partition(partition)
         committed = (await self.group_admin.offsets([group])).get(group, {}).get(partition)
         if committed is not None:
             return committed.offset
         with suppress(NotCoordinator, CoordinatorLoading):
             self.groups.check_offset(group, partition)
         return None
-
-    async def forget_group(self, name: str) -> None:
-        """Delete a group without members and its committed offsets. Durability: as an append, when it returns.
-
-        Raises: UnknownGroup, GroupHasMembers, DiskFull, Throttled, Unavailable.
-        """
-        await self.group_admin.delete(name)
 
 
 def _routed(transactions: Transactions, routes: Routes, peering: Peering) -> Coordination:
@@ -432,8 +337,10 @@ async def _ensure_internal(topics: Topics, name: str, partition_count: int = 1) 
         settings = (await topics.find(name)).settings
     except UnknownTopic:
         with suppress(TopicExists):  # another broker is about to use it as well
-            await topics.create(name, Format.PLAIN, partition_count, keep, internal=True)
+            await topics.create(
+                name, format=Format.PLAIN, partition_count=partition_count, overrides=keep, internal=True
+            )
         await topics.find(name)
         return
     if settings.retention_ms is not None or settings.retention_bytes is not None:
-        await topics.alter(name, None, keep)
+        await topics.alter(name, overrides=keep)

@@ -23,6 +23,7 @@ from logmq.turns import in_turns
 
 DEFAULT = "default"
 """The value that resets a topic's setting."""
+_NO_OVERRIDES: Mapping[str, str] = {}
 _TURN_PARTITION_COUNT = 1000
 """Partitions that get new settings before other clients have their turn."""
 
@@ -48,6 +49,7 @@ class Topics:
         """Called with the names of topics that another broker dropped, even if new ones have these names by now."""
 
     def __iter__(self) -> Iterator[Topic]:
+        """The topics of this moment by name, including internal ones."""
         return iter(sorted(self._by_name.values(), key=lambda topic: topic.name))
 
     def get(self, name: str) -> Topic:
@@ -100,7 +102,7 @@ class Topics:
         return self.get(name)
 
     def check_new(
-        self, name: str, partition_count: int | None, overrides: Mapping[str, str], *, internal: bool
+        self, name: str, partition_count: int | None, overrides: Mapping[str, str], *, internal: bool = False
     ) -> tuple[int, dict[str, SettingValue]]:
         """The partition count and the settings that a new topic would have.
 
@@ -128,11 +130,17 @@ class Topics:
             raise TooManyPartitions(self._partition_count + partition_count, config.partitions_max)
 
     async def create(
-        self, name: str, format: Format, partition_count: int | None, overrides: Mapping[str, str], *, internal: bool
+        self,
+        name: str,
+        *,
+        format: Format,
+        partition_count: int | None = None,
+        overrides: Mapping[str, str] = _NO_OVERRIDES,
+        internal: bool = False,
     ) -> Topic:
-        """Create a topic with empty logs. Durability: it survives a power cut when this returns.
+        """Create a topic with empty logs, by default as many as `partition_count` of the settings says.
 
-        Raises: as `check_new`, and DiskFull, Throttled.
+        Durability: it survives a power cut when this returns. Raises: as `check_new`, and DiskFull, Throttled.
         """
         self.check_new(name, partition_count, overrides, internal=internal)
         async with self._changing:
@@ -152,7 +160,7 @@ class Topics:
             self.version += 1
         return topic
 
-    async def ensure(self, name: str, format: Format) -> tuple[Topic, bool]:
+    async def ensure(self, name: str, *, format: Format) -> tuple[Topic, bool]:
         """The topic, created if missing and if `auto_create_topics` allows it, and whether this call created it.
 
         Raises: as `create`, UnknownTopic.
@@ -162,12 +170,14 @@ class Topics:
         if not self._config.auto_create_topics:
             return await self.find(name), False
         try:
-            return await self.create(name, format, None, {}, internal=False), True
+            return await self.create(name, format=format), True
         except TopicExists:  # another client was quicker
             return await self.find(name), False
 
-    async def alter(self, name: str, partition_count: int | None, overrides: Mapping[str, str]) -> Topic:
-        """Add partitions and change settings.
+    async def alter(
+        self, name: str, *, partition_count: int | None = None, overrides: Mapping[str, str] = _NO_OVERRIDES
+    ) -> Topic:
+        """Add partitions and change settings; the value `DEFAULT` resets one.
 
         Raises: UnknownTopic, InternalTopic, InvalidPartitionCount, InvalidSetting, TooManyPartitions, DiskFull,
             Throttled.

@@ -76,9 +76,9 @@ class Appends:
     def _topic(self, name: str, format: Format) -> Topic:
         """The topic of this name, created if it is missing."""
         try:
-            return self._broker.topic(name)
+            return self._broker.topics.get(name)
         except UnknownTopic:
-            return self._thread.call(self._broker.ensure_topic(name, format=format))[0]
+            return self._thread.call(self._broker.topics.ensure(name, format=format))[0]
 
     def _contents(self, topic: Topic, partition: int, several: Sequence[Content]) -> list[int]:
         where = TopicPartition(topic.name, partition)

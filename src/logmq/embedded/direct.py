@@ -40,7 +40,7 @@ class Direct:
     async def create(self, name: str, partitions: int | None, settings: Mapping[str, str | int]) -> None:
         """See `Broker.create_topic`."""
         texts = {setting: str(value) for setting, value in settings.items()}
-        await self._broker.create_topic(name, format=Format.BATCH, partition_count=partitions, overrides=texts)
+        await self._broker.topics.create(name, format=Format.BATCH, partition_count=partitions, overrides=texts)
 
     async def start(self, partition: TopicPartition, offset: int | str) -> int:
         """The number of an offset that may be `earliest` or `latest`. Raises: UnknownTopic, UnknownPartition."""
@@ -51,7 +51,7 @@ class Direct:
 
     async def read(self, partition: TopicPartition, offset: int, count: int | None) -> tuple[list[Message], int]:
         """The messages of one chunk from `offset` on, and where to continue; none at the end. Raises: LogMQError."""
-        topic = self._broker.check_partition(partition)
+        topic = self._broker.topics.check_partition(partition)
         chunk = self._broker.records.read_nowait(partition, offset, READ_SIZE)
         if chunk is None:
             chunk = await self._broker.records.read(partition, offset, READ_SIZE)
@@ -65,7 +65,7 @@ class Direct:
 
     async def commit(self, group: str, partition: TopicPartition, offset: int) -> None:
         """See `Broker.commit_offset`."""
-        await self._broker.commit_offset(group, partition, offset)
+        await self._broker.commit_offsets(group, {partition: offset})
 
     async def committed(self, group: str, partition: TopicPartition) -> int | None:
         """See `Broker.committed_offset`."""

@@ -11,10 +11,10 @@ from logmq.security.session import Session
 async def ensure_topic(broker: Broker, audit: Audit, session: Session, name: str, format: Format) -> Topic:
     """Return the topic, creating it if necessary, which is audited. The caller must check the client's rights.
 
-    Durability: the topic survives a power cut when this returns. Raises: as `Broker.ensure_topic`.
+    Durability: the topic survives a power cut when this returns. Raises: as `Topics.ensure`.
     """
     principal = session.principal
-    topic, is_new = await broker.ensure_topic(name, format=format)
+    topic, is_new = await broker.topics.ensure(name, format=format)
     if is_new:
         audit.done(ActorBefore(principal, session.address, session.protocol), "topic.create", name)
     return topic

@@ -306,8 +306,8 @@ class Records(Protocol):
         ...
 
 
-class LogStore(Records, Protocol):
-    """An engine: the records and what keeps them."""
+class Inspectable(Protocol):
+    """What an engine tells about itself, for metrics, the banner and the console."""
 
     metrics: StorageMetrics
     """Counters since the store was opened."""
@@ -322,6 +322,14 @@ class LogStore(Records, Protocol):
     def store_statistics(self) -> StoreStatistics:
         """How much the store holds now, and how much is waiting."""
         ...
+
+    async def overview(self) -> Overview | None:
+        """The current state of the cluster that this store belongs to; None without a cluster. Raises: Unavailable."""
+        ...
+
+
+class LogStore(Records, Inspectable, Protocol):
+    """An engine: the records and what keeps them."""
 
     async def skip_to(self, partition: TopicPartition, offset: int) -> None:
         """Let the log continue at `offset`: between the high watermark and there it has no records and never will.
@@ -371,10 +379,6 @@ class LogStore(Records, Protocol):
 
         To be called every second or so.
         """
-        ...
-
-    async def overview(self) -> Overview | None:
-        """The current state of the cluster that this store belongs to; None without a cluster. Raises: Unavailable."""
         ...
 
     def leads(self, partition: TopicPartition) -> bool:

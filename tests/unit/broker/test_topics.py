@@ -17,7 +17,7 @@ async def test_a_refused_change_changes_nothing(tmp_path: Path, partition_count:
     """If the number of partitions is refused, the settings of the same request do not take effect either."""
     async with admin_session(tmp_path, Config(data_dir=tmp_path)) as session:
         broker = session.broker
-        before = await broker.create_topic("orders", format=Format.PLAIN, partition_count=6)
+        before = await broker.topics.create("orders", format=Format.PLAIN, partition_count=6)
         with pytest.raises(InvalidPartitionCount):
-            await broker.alter_topic("orders", partition_count=partition_count, overrides={"retention.ms": "1s"})
-        assert broker.topic("orders") == before
+            await broker.topics.alter("orders", partition_count=partition_count, overrides={"retention.ms": "1s"})
+        assert broker.topics.get("orders") == before

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left, bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import cast
 
@@ -86,20 +86,25 @@ class FakeBroker:
     async def refresh_bounds(self, partitions: object) -> None:
         """There is nobody to ask."""
 
-    async def refresh_topics(self) -> None:
-        """There is nobody who makes any."""
-
     # -- topics
 
-    def topic(self, name: str) -> Topic:
+    @property
+    def topics(self) -> FakeBroker:
+        """The same object."""
+        return self
+
+    async def refresh(self) -> None:
+        """There is nobody else who makes any."""
+
+    def get(self, name: str) -> Topic:
         if name not in self._topics:
             raise UnknownTopic(check_topic_name(name))
         return self._topics[name]
 
-    def topics(self) -> list[Topic]:
-        return [self._topics[name] for name in sorted(self._topics)]
+    def __iter__(self) -> Iterator[Topic]:
+        return iter([self._topics[name] for name in sorted(self._topics)])
 
-    async def create_topic(
+    async def create(
         self,
         name: str,
         *,
@@ -120,7 +125,7 @@ class FakeBroker:
         count: int = 1,
         overrides: Mapping[str, str] | None = None,
     ) -> Topic:
-        """`create_topic` without waiting, and for internal ones too."""
+        """`create` without waiting, and for internal ones too."""
         check_topic_name(name)
         if not 1 <= count <= 10_000:
             raise InvalidPartitionCount(count, "a topic has 1 to 10000 partitions")
@@ -132,18 +137,18 @@ class FakeBroker:
         self._grow(name, count)
         return self._topics[name]
 
-    async def ensure_topic(self, name: str, *, format: Format) -> tuple[Topic, bool]:
+    async def ensure(self, name: str, *, format: Format) -> tuple[Topic, bool]:
         if name not in self._topics and not self.config.auto_create_topics:
             raise UnknownTopic(name)
         try:
-            return await self.create_topic(name, format=format), True
+            return await self.create(name, format=format), True
         except TopicExists:
-            return self.topic(name), False
+            return self.get(name), False
 
-    async def alter_topic(
+    async def alter(
         self, name: str, *, partition_count: int | None = None, overrides: Mapping[str, str] | None = None
     ) -> Topic:
-        topic = self.topic(name)
+        topic = self.get(name)
         values = dict(topic.overrides)
         for setting, text in (overrides or {}).items():
             if text == "default":
@@ -165,7 +170,7 @@ class FakeBroker:
             self._topics[name] = replace(self._topics[name], log_ids=(*self._topics[name].log_ids, self._log_id))
 
     async def drop_topic(self, name: str) -> None:
-        topic = self.topic(name)
+        topic = self.get(name)
         if topic.internal:
             raise InternalTopic(name)
         del self._topics[name]
@@ -181,7 +186,7 @@ class FakeBroker:
         return LogStatistics(len(self._log(partition).data), 1, None)
 
     def _log(self, partition: TopicPartition) -> FakeLog:
-        topic = self.topic(partition.topic)
+        topic = self.get(partition.topic)
         if partition.index >= topic.partition_count:
             raise UnknownPartition(topic.name, partition.index, topic.partition_count)
         return self.logs[partition]
@@ -189,7 +194,7 @@ class FakeBroker:
     # -- records
 
     def check_producible(self, partition: TopicPartition) -> Topic:
-        topic = self.topic(partition.topic)
+        topic = self.get(partition.topic)
         if partition.index >= topic.partition_count:
             raise UnknownPartition(topic.name, partition.index, topic.partition_count)
         if topic.internal:
@@ -274,7 +279,8 @@ class FakeBroker:
 
     # -- committed offsets
 
-    async def commit_offset(self, group: str, partition: TopicPartition, offset: int) -> None:
+    async def commit_offsets(self, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+        ((partition, offset),) = offsets.items()
         self._log(partition)
         await asyncio.sleep(0)
         self._committed[group, partition] = offset
@@ -300,6 +306,6 @@ class FakeBroker:
             raise UnknownGroup(name)
         return GroupReport(GroupOverview(name, CLASSIC, GroupState.EMPTY, ""), [], offsets, Node(0, "", 0))
 
-    async def forget_group(self, name: str) -> None:
+    async def delete(self, name: str) -> None:
         for partition in (await self.report(name)).offsets:
             del self._committed[name, partition]

@@ -238,7 +238,7 @@ async def test_streams_and_their_topics(tmp_path: Path, caplog: pytest.LogCaptur
     """A stream that creates its topic is logged; one that existed, was made from a topic, or is refused is not."""
     text, json = {"content-type": "text/plain"}, {"content-type": "application/json"}
     async with http_stage(tmp_path) as http:
-        await http.broker.broker.create_topic("topic", format=Format.BATCH, partition_count=1)
+        await http.broker.broker.topics.create("topic", format=Format.BATCH, partition_count=1)
         statuses = [
             (await http.client.put("/streams/made", headers=text)).status_code,
             (await http.client.put("/streams/made", headers=text)).status_code,

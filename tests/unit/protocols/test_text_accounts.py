@@ -51,7 +51,7 @@ async def test_before_a_login_nothing_is_done(session: Session) -> None:
     )
     assert await session.say(lines) == REFUSED * 2 + b"PONG\n" + REFUSED * 7
     assert (await session.say(b"HELP\n")).startswith(b"HELP ")
-    assert session.broker.topics() == []
+    assert list(session.broker.topics) == []
     assert (await session.say(b"NONSENSE\n")).startswith(b"ERR UNKNOWN_COMMAND")
     assert await session.say(b"QUIT\n") == b"BYE\n"
 

@@ -347,7 +347,7 @@ async def test_unexpected_failure(caplog: pytest.LogCaptureFixture) -> None:
     async def fail(*_args: object, **_settings: object) -> None:
         raise ZeroDivisionError
 
-    session.broker.create_topic = fail  # type: ignore[assignment]
+    session.broker.topics.create = fail  # type: ignore[assignment]
     assert (await session.say(b"CREATE t\nPING\n")).startswith(b"ERR INTERNAL ")
     assert "ZeroDivisionError" in caplog.text
 
@@ -715,7 +715,7 @@ async def test_lost_in_the_middle() -> None:
     session.connection.connection_lost(ConnectionResetError())
     session.broker.commit()
     await settle()
-    assert session.broker.topic("t") and bytes(session.broker.logs[T0].data) == b"\0\0\0\x01a"
+    assert session.broker.topics.get("t") and bytes(session.broker.logs[T0].data) == b"\0\0\0\x01a"
     assert session.lost == [session.connection] and session.time.timer_count == 0
 
 

@@ -190,7 +190,7 @@ async def test_a_topic_that_changes_is_asked_anew_each_turn() -> None:
     office = Office(1)
     office.say(b"PRODUCE u 12345678901\n")
     assert await office.hear() == [b"OK 0\n"]
-    await office.broker.alter_topic("u", overrides={"max.message.bytes": "10"})
+    await office.broker.topics.alter("u", overrides={"max.message.bytes": "10"})
     office.say(b"PRODUCE u 12345678901\n")
     assert (await office.hear())[0].startswith(b"ERR MESSAGE_TOO_LARGE")
     await office.broker.drop_topic("u")

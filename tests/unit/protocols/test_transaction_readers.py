@@ -24,7 +24,7 @@ __all__ = ["http"]
 
 @pytest.fixture
 async def nc(http: HttpStage) -> Nc:
-    await http.broker.create_topic("t", format=Format.BATCH)
+    await http.broker.topics.create("t", format=Format.BATCH)
     return Nc(cast(Stage, http))
 
 

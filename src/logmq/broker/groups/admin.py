@@ -57,11 +57,11 @@ class Administration(Protocol):
         ...
 
     async def forget_offsets(self, name: str, partitions: Sequence[TopicPartition]) -> None:
-        """Delete offsets for topics that no member reads. Raises: UnknownGroup, GroupHasMembers."""
+        """Delete offsets for topics that no member reads, durably. Raises: UnknownGroup, GroupHasMembers."""
         ...
 
     async def delete(self, name: str) -> None:
-        """Delete a group without members. Raises: UnknownGroup, GroupHasMembers."""
+        """Delete a group without members and its offsets, durably. Raises: UnknownGroup, GroupHasMembers."""
         ...
 
     async def forget_topic(self, topic: str) -> None:

@@ -84,9 +84,9 @@ async def _topic_for(streams: Streams, row: Row, check_conversion: CheckConversi
     """The topic of a new stream, and whether it was created. An existing topic becomes a stream if possible."""
     broker, name = streams.broker, row.stream
     try:
-        topic = broker.topic(name)
+        topic = broker.topics.get(name)
     except UnknownTopic:
-        return await broker.create_topic(name, format=Format.BATCH, partition_count=1), True
+        return await broker.topics.create(name, format=Format.BATCH, partition_count=1), True
     check_conversion(row.ttl_s is not None or row.expires_ms is not None)
     broker.check_producible(TopicPartition(name, 0))
     if topic.format is not Format.BATCH or topic.partition_count != 1 or row.fork is not None:

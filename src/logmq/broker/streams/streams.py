@@ -97,7 +97,7 @@ class Streams:
 
     def _topic_or_none(self, stream: Stream) -> Topic | None:
         try:
-            topic = self.broker.topic(stream.name)
+            topic = self.broker.topics.get(stream.name)
         except UnknownTopic:
             return None
         return topic if topic.log_ids[0] == stream.row.log_id else None

@@ -52,7 +52,11 @@ class Units:
         self._idle: list[tuple[str, Identity]] = []
 
     async def store(self, appends: Sequence[Append], offsets: Offsets) -> list[Appended]:
-        """See `Broker.store_unit`."""
+        """Store records in several partitions, and the offsets of groups: all of it or nothing.
+
+        Durability: when it returns, as for an append. Raises: SeveralLeaders: some of the topics are plain, whose
+        partitions have several leaders; GroupHasMembers, NotLeader, DiskFull, Throttled, Unavailable.
+        """
         led = [*(append.partition for append in appends), *map(self._groups.partition_of, offsets)]
         if all(map(self._own.leads, led)):
             return await self._at_once(appends, offsets)

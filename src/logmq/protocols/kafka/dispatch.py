@@ -100,7 +100,7 @@ async def _refreshed(request: Any, module: Any, context: Context) -> Fields:
     """Call the handler, after a refresh if the request names topics that another broker may have just created."""
     if await names_unknown_in_turns(request, context):
         with suppress(LogMQError):  # topics that are still unknown are answered as such
-            await context.broker.refresh_topics()
+            await context.broker.topics.refresh()
     answered = module.handle(request, context)
     fields: Fields = await answered if inspect.iscoroutine(answered) else answered
     return fields

@@ -43,7 +43,7 @@ def _names(request: Any) -> Iterator[str]:
 def is_unknown(name: str, broker: Broker) -> bool:
     """Whether the topic's name is valid but unknown to this broker."""
     try:
-        broker.topic(name)
+        broker.topics.get(name)
     except UnknownTopic:
         return True
     except LogMQError:

@@ -47,12 +47,12 @@ class TopicNames:
             return None
         self._fresh = True
         self._by_log_id.clear()
-        self._by_log_id.update({topic.log_ids[0]: topic.name for topic in self._broker.topics()})
+        self._by_log_id.update({topic.log_ids[0]: topic.name for topic in self._broker.topics})
         return self._by_log_id.get(log_id)
 
     def _is_still(self, name: str, log_id: int) -> bool:
         try:
-            return self._broker.topic(name).log_ids[0] == log_id
+            return self._broker.topics.get(name).log_ids[0] == log_id
         except LogMQError:
             return False
 

@@ -433,7 +433,7 @@ class TextConnection(asyncio.Protocol):
         """Create the topics that a request names and that do not exist yet, then send it."""
         failures: dict[str, LogMQError] = {}
         with suppress(LogMQError):  # another broker may have added partitions a moment ago
-            await self._broker.refresh_topics()
+            await self._broker.topics.refresh()
         for name in names:
             try:
                 self._session.access.require_create(name)
@@ -515,7 +515,7 @@ class TextConnection(asyncio.Protocol):
         if session.access.limited and not session.access.may(Operation.WRITE, ResourceType.TOPIC, topic):
             return self._limits.message_size_max_bytes  # a topic's own limit would reveal that it exists
         try:
-            return self._broker.topic(topic).settings.message_size_max_bytes
+            return self._broker.topics.get(topic).settings.message_size_max_bytes
         except LogMQError:
             return self._limits.message_size_max_bytes
 

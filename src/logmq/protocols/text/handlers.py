@@ -57,13 +57,13 @@ def show_help(_context: Context, _request: Help) -> bytes:
 
 def list_topics(context: Context, _request: ListTopics) -> bytes:
     """A `TOPIC` line for each topic, then `END <count>`."""
-    topics = context.access.visible_of(context.broker.topics(), lambda topic: topic.name)
+    topics = context.access.visible_of(context.broker.topics, lambda topic: topic.name)
     return b"".join(map(_topic_line, topics)) + end(len(topics))
 
 
 async def describe_topic(context: Context, request: DescribeTopic) -> bytes:
     """A `TOPIC` line, a `SETTING` line for each setting, a `PARTITION` line for each partition, then `END <count>`."""
-    topic = context.broker.topic(request.topic)
+    topic = context.broker.topics.get(request.topic)
     await context.broker.refresh_bounds(topic.partitions())
     lines = [_topic_line(topic)]
     shown = context.access.may(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, topic.name)
@@ -136,7 +136,7 @@ async def change_rule(context: Context, request: ChangeRule) -> bytes:
 async def create_topic(context: Context, request: CreateTopic) -> bytes:
     """`OK`, once the topic is durable."""
     context.access.require_create(request.topic)
-    await context.broker.create_topic(
+    await context.broker.topics.create(
         request.topic,
         format=request.format,
         partition_count=request.partition_count,
@@ -151,7 +151,7 @@ async def alter_topic(context: Context, request: AlterTopic) -> bytes:
         context.access.require(Operation.ALTER, ResourceType.TOPIC, request.topic)
     if request.overrides or request.partition_count is None:
         context.access.require(Operation.ALTER_CONFIGS, ResourceType.TOPIC, request.topic)
-    await context.broker.alter_topic(
+    await context.broker.topics.alter(
         request.topic, partition_count=request.partition_count, overrides=request.overrides
     )
     return OK
@@ -165,13 +165,13 @@ async def drop_topic(context: Context, request: DropTopic) -> bytes:
 
 async def commit(context: Context, request: Commit) -> bytes:
     """`OK`, once the offset is durable."""
-    await context.broker.commit_offset(request.group, request.partition, request.offset)
+    await context.broker.commit_offsets(request.group, {request.partition: request.offset})
     return OK
 
 
 async def delete_group(context: Context, request: DeleteGroup) -> bytes:
     """`OK`, once the deletion is durable."""
-    await context.broker.forget_group(request.group)
+    await context.broker.group_admin.delete(request.group)
     return OK
 
 

@@ -37,7 +37,7 @@ async def prepare(broker: Broker, request: Request) -> None:
     """Ask for what the request needs. Raises: NotLeader, Unavailable."""
     edge = _edge(request)
     if isinstance(request, ListTopics) or not _is_known(broker, request):
-        await broker.refresh_topics()
+        await broker.topics.refresh()
     if edge is not None and _is_known(broker, request):
         await broker.refresh_bounds([edge])
 
@@ -55,9 +55,9 @@ def _is_known(broker: Broker, request: Request) -> bool:
     """Whether the topic or partition that the request names, if any, is known to this broker."""
     try:
         if isinstance(request, DescribeTopic):
-            broker.topic(request.topic)
+            broker.topics.get(request.topic)
         elif isinstance(request, Consume | ConsumeEdge | ConsumeMany | Follow | Commit | GetCommitted):
-            broker.check_partition(request.partition)
+            broker.topics.check_partition(request.partition)
     except (UnknownTopic, UnknownPartition):
         return False
     except LogMQError:

@@ -118,7 +118,7 @@ class Cursor:
 
     def hold(self, partition: TopicPartition, chunk: Chunk) -> Messages:
         """Decode a chunk that was just read, and keep it. Raises: LogMQError, if the topic or partition is gone."""
-        topic = self.broker.topic(partition.topic)
+        topic = self.broker.topics.get(partition.topic)
         decoded = messages_of(topic, chunk)
         if chunk.data:
             self._partition = partition
@@ -134,7 +134,7 @@ class Cursor:
         held = self._messages
         if held is None or partition != self._partition or not held.first_offset <= offset < held.next_offset:
             return None
-        if log_id(self.broker.topic(partition.topic), partition) != self._log_id:
+        if log_id(self.broker.topics.get(partition.topic), partition) != self._log_id:
             return None
         if self.broker.records.bounds(partition).log_start_offset > held.first_offset:
             return None
@@ -276,7 +276,7 @@ class Stream:
         self._access = access
         self._cursor = cursor
         self._broker = broker = cursor.broker
-        self._log_id = log_id(broker.topic(partition.topic), partition)
+        self._log_id = log_id(broker.topics.get(partition.topic), partition)
         self.partition = partition
         self.offset = resolve(broker, partition, start)
         self._left = count
@@ -332,7 +332,7 @@ class Stream:
     def _advance(self) -> Progress:
         if self._access.limited:  # the right may have been revoked during a wait
             self._access.require(Operation.READ, ResourceType.TOPIC, self.partition.topic)
-        topic = self._broker.topic(self.partition.topic)
+        topic = self._broker.topics.get(self.partition.topic)
         if log_id(topic, self.partition) != self._log_id:
             raise TopicReplaced(topic.name)
         if self._left == 0 or (self._until is not None and self.offset >= self._until):

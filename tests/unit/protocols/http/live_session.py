@@ -121,7 +121,7 @@ async def subscribed(
     view: View = DEFAULT_VIEW,
 ) -> AsyncIterator[tuple[KeptOutlet, Subscription]]:
     """A subscriber, while it is one."""
-    described = http.broker.topic(topic)
+    described = http.broker.topics.get(topic)
     wanted = Wanted(described, partition, view, rate_max, SERVER_SENT_EVENTS)
     if after is not None:
         start = behind(http.context, described, partition, after)

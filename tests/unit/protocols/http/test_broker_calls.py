@@ -24,7 +24,7 @@ async def asked(http: HttpStage, path: str, status: int = 200) -> Any:
 
 async def test_topics_count_what_is_appended(http: HttpStage) -> None:
     """What is deleted stays counted, so that two answers give a rate. Offsets of plain topics do not count records."""
-    await http.broker.broker.create_topic("lines", format=Format.PLAIN)
+    await http.broker.broker.topics.create("lines", format=Format.PLAIN)
     await http.post("lines", {"records": [{"value": "x"}]})
     await http.post("orders", {"records": [{"value": "x"}] * 3})
     await http.client.delete("/topics/orders/records")
@@ -37,7 +37,7 @@ async def test_topics_count_what_is_appended(http: HttpStage) -> None:
 
 async def test_the_broker_is_described(http: HttpStage) -> None:
     """What a person wants to know first; the broker's own topics do not count."""
-    await http.broker.broker.create_topic("orders", format=Format.BATCH, partition_count=3)
+    await http.broker.broker.topics.create("orders", format=Format.BATCH, partition_count=3)
     await http.post("orders", {"records": [{"value": "x", "partition": 1}]})
     http.context.broker.metrics.connections.open |= {"http": [1, 2], "text": [3]}
     described = await asked(http, "/broker")
@@ -106,7 +106,7 @@ async def test_probes(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (await asked(http, "/readyz", 503))["status"] == "draining"
     assert (await asked(http, "/broker"))["ready"] is False
     failure = Unavailable("the broker has stopped taking messages: fdatasync of journal.1 failed")
-    monkeypatch.setattr(http.context.broker._store, "_failure", failure)
+    monkeypatch.setattr(http.context.broker.store, "_failure", failure)
     for path in ("/healthz", "/readyz"):
         answer = await asked(http, path, 503)
         assert (answer["status"], answer["reason"]) == ("failed", str(failure))

@@ -90,7 +90,7 @@ async def test_another_number_of_partitions(http: HttpStage) -> None:
 
 async def test_other_formats(http: HttpStage) -> None:
     """Values of a plain topic get the times of their commits; keys do not fit into one, which leaves nothing behind."""
-    await http.broker.create_topic("p", format=Format.PLAIN)
+    await http.broker.topics.create("p", format=Format.PLAIN)
     await http.post("p", {"records": [{"value": str(n)} for n in range(100)]})
     assert (await copy(http, "p", "q"))[-1][1]["copied_records"] == 100
     assert await contents(http, "q") == await contents(http, "p")
@@ -107,7 +107,7 @@ async def test_other_formats(http: HttpStage) -> None:
 
 async def test_bytes_stay_but_not_their_producer(http: HttpStage) -> None:
     """Compressed batches are not unpacked; those of decided transactions are no part of one any more."""
-    await http.broker.create_topic("t", format=Format.BATCH)
+    await http.broker.topics.create("t", format=Format.BATCH)
     packed = encode([Record(n, NOW_MS, b"k", b"v" * 100) for n in range(50)], Compression.GZIP)
     await http.broker.append([Append(TopicPartition("t", 0), packed, [0], [0], 50, NOW_MS)])
     for append in (part(7, 0, "yes"), marker(7, Role.COMMIT), part(8, 0, "no"), marker(8, Role.ABORT), data("after")):

@@ -83,8 +83,8 @@ async def test_a_topic_becomes_a_stream(http: HttpStage) -> None:
     assert (await get(http, "t")).status_code == 404
     assert (await put(http, "t", JSON)).status_code == 201
     assert (await get(http, "t")).json() == [{"a": 1}]
-    await http.broker.create_topic("several", format=Format.BATCH, partition_count=2)
-    await http.broker.create_topic("plain", format=Format.PLAIN)
+    await http.broker.topics.create("several", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("plain", format=Format.PLAIN)
     for name in ("several", "plain"):
         assert (await put(http, name, JSON)).json()["code"] == "STREAM_EXISTS"
     assert (await put(http, "__consumer_offsets", JSON)).status_code == 403
@@ -174,7 +174,7 @@ async def test_a_stream_expires_by_the_clock(http: HttpStage) -> None:
         assert (await get(http, "s")).status_code == 200
     http.clock.ms += 10_000
     assert (await get(http, "s")).status_code == 404
-    assert "s" not in {topic.name for topic in http.broker.topics()}
+    assert "s" not in {topic.name for topic in http.broker.topics}
     assert (await put(http, "s", TEXT)).status_code == 201
 
 
@@ -261,10 +261,10 @@ async def test_a_deletion_that_was_cut_off_is_finished(tmp_path: Path) -> None:
         await put(http, "s", TEXT)
         await put(http, "fork", {"Stream-Forked-From": "/streams/s"})
         table = await StreamTable.open(http.context.broker, http.clock)
-        await table.write([Row("s", http.broker.topic("s").log_ids[0], "text/plain", deleted=True)])
+        await table.write([Row("s", http.broker.topics.get("s").log_ids[0], "text/plain", deleted=True)])
         again = begin_anew(http)
         assert (await get(again, "s")).status_code == 410
-        assert "s" not in {topic.name for topic in http.broker.topics()}
+        assert "s" not in {topic.name for topic in http.broker.topics}
 
 
 async def test_long_polls_end_with_what_they_wait_for(http: HttpStage) -> None:

@@ -27,7 +27,7 @@ async def produced(
     http: HttpStage, topic: str, count: int, *, format: Format = Format.BATCH, partitions: int = 1
 ) -> None:
     """A topic with so many records in each partition, all of them `x`."""
-    await http.broker.broker.create_topic(topic, format=format, partition_count=partitions)
+    await http.broker.broker.topics.create(topic, format=format, partition_count=partitions)
     for partition in range(partitions):
         await produce_contents(http.context, http.session, topic, [Content(b"x", partition=partition)] * count)
 
@@ -261,7 +261,7 @@ async def test_large_groups_let_others_have_their_turn(http: HttpStage) -> None:
         return turns
 
     for topic, count in (("narrow", 1), ("wide", 6_000)):
-        await http.broker.broker.create_topic(topic, format=Format.PLAIN, partition_count=count)
+        await http.broker.broker.topics.create(topic, format=Format.PLAIN, partition_count=count)
         await http.broker.broker.commit_offsets(topic, {TopicPartition(topic, index): 0 for index in range(count)})
     for path in ("/groups/{}", "/groups/{}/offsets", "/topics/{}"):
         assert await turns_during(path.format("wide")) >= await turns_during(path.format("narrow")) + 10

@@ -76,7 +76,7 @@ async def test_a_page_of_another_site_changes_nothing(http: HttpStage, headers: 
         answer = await http.client.post("/topics", content=content, headers={"host": "localhost", **headers, **given})
         assert (answer.status_code, answer.json()["code"]) == (403, "CROSS_SITE")
         assert "access-control-allow-origin" not in answer.headers
-    assert len(http.broker.topics()) == 1
+    assert len(list(http.broker.topics)) == 1
 
 
 async def test_a_page_of_another_site_embeds_nothing(http: HttpStage) -> None:

@@ -38,7 +38,7 @@ def texts(*numbers: int) -> list[str]:
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
 async def test_what_was_and_what_comes(http: HttpStage, hub: Hub, format: Format) -> None:
     """A subscriber reads on its own until it is at the end, and gets what is new there: all of it, once, in order."""
-    await http.broker.create_topic("t", format=format)
+    await http.broker.topics.create("t", format=format)
     await put(http, "t", *range(1000))
     async with subscribed(http, hub, "t") as (output, _):
         for number in range(1000, 1100):
@@ -79,7 +79,7 @@ async def test_who_comes_while_much_goes_on(http: HttpStage, hub: Hub) -> None:
 
 async def test_a_reconnect_loses_and_repeats_nothing(http: HttpStage, hub: Hub) -> None:
     """In several partitions at once: the id of the last event leads to exactly what came behind it."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     for number in range(30):
         await put(http, "t", number, partition=number % 3)
     async with subscribed(http, hub, "t") as (output, _):
@@ -228,7 +228,7 @@ async def test_partitions_that_come_later_are_followed(
     await put(http, "t", 0)
     async with subscribed(http, hub, "t") as (output, _):
         await output.holds(1)
-        await http.broker.alter_topic("t", partition_count=2)
+        await http.broker.topics.alter("t", partition_count=2)
         await put(http, "t", 1, partition=1)
         await output.holds(2)
         await put(http, "t", 2)
@@ -252,7 +252,7 @@ async def test_silence_is_broken(http: HttpStage, hub: Hub, monkeypatch: pytest.
 
 async def test_too_many_partitions_for_one_stream(http: HttpStage, hub: Hub) -> None:
     """One of them can be followed."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=101)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=101)
     with pytest.raises(InvalidInput, match="100 at most"):
         async with subscribed(http, hub, "t"):
             pass

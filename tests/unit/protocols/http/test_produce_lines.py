@@ -32,8 +32,8 @@ async def test_lines_of_any_number(http: HttpStage) -> None:
 
 async def test_exported_lines_can_be_sent_back(http: HttpStage) -> None:
     """What a topic returns as JSON lines gives another one the same records, whatever bytes they have."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=2)
-    await http.broker.create_topic("copy", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("copy", format=Format.BATCH, partition_count=2)
     headers = [{"name": "h", "value": None}, {"name": "h", "value": {"base64": "/w=="}}, {"name": "", "value": "ü"}]
     given: list[dict[str, Any]] = [
         {"value": None, "key": "k", "headers": headers},
@@ -75,7 +75,7 @@ async def test_lines_however_they_are_cut(http: HttpStage, piece_size: int) -> N
 async def test_lines_over_several_partitions_and_slices(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each slice is one append; keys decide, lines without one stay in one partition for the whole request."""
     monkeypatch.setattr(slices, "HTTP_SLICE_SIZE", 1000)
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     client = Client("POST", "/topics/t/records", headers=LINES)
     async with running(client, make_app(http.context)) as task:
         for number in range(100):

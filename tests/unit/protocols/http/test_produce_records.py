@@ -37,7 +37,7 @@ async def test_records_and_a_record_alone(http: HttpStage) -> None:
     answer = await http.post("t", {"value": None, "key": "k", "timestamp_ms": 9})
     assert answer.json() == {"offsets": [{"partition": 0, "offset": 2}]}
     assert values(await http.read("t")) == ["a", '{"x":1}', None]
-    assert http.broker.topic("t").format is Format.BATCH
+    assert http.broker.topics.get("t").format is Format.BATCH
 
 
 async def test_json_is_kept_as_it_was_written(http: HttpStage) -> None:
@@ -158,7 +158,7 @@ async def test_a_form_with_files_is_refused(http: HttpStage) -> None:
 
 async def test_a_topics_name_stays_as_it_is_in_a_sentence(http: HttpStage) -> None:
     """Details begin with a capital letter, names do not."""
-    await http.broker.create_topic("orders", format=Format.PLAIN)
+    await http.broker.topics.create("orders", format=Format.PLAIN)
     answer = await http.post("orders", {"value": 1, "key": "k"})
     assert answer.json()["detail"].startswith("Topic orders is plain")
 
@@ -189,7 +189,7 @@ async def test_json_in_an_unmarked_encoding_says_so(http: HttpStage, kind: str) 
 
 async def test_partitions_by_word_by_key_and_in_turn(http: HttpStage) -> None:
     """A partition that is named counts; else the key decides; the rest of a request stays together, in turn."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     records: list[dict[str, Any]] = [{"value": 0, "partition": 2}, {"value": 1, "key": "k"}, {"value": 2}, {"value": 3}]
     places = [(await http.post("t", {"records": records})).json()["offsets"] for _ in range(3)]
     assert [place[0]["partition"] for place in places] == [2, 2, 2]
@@ -204,14 +204,14 @@ async def test_partitions_by_word_by_key_and_in_turn(http: HttpStage) -> None:
 
 async def test_one_request_is_one_append(http: HttpStage) -> None:
     """However many records and partitions, the broker is called once."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     await http.post("t", {"records": [{"value": n, "key": str(n)} for n in range(100)]})
     assert http.broker.appends == [3]
 
 
 async def test_the_partition_parameter_is_for_all_that_name_none(http: HttpStage) -> None:
     """It stands before keys, and behind what a record says itself."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     records = [{"value": 1, "key": "k"}, {"value": 2}, {"value": 3, "partition": 0}]
     answer = await http.post("t", {"records": records}, params={"partition": 1})
     assert [place["partition"] for place in answer.json()["offsets"]] == [1, 1, 0]
@@ -233,13 +233,13 @@ async def test_topics_are_made_only_where_that_is_allowed(tmp_path: Any) -> None
             assert (answer.status_code, answer.json()["code"]) == (400, "INVALID_TOPIC"), name
         for path in ("/topics/..%2fx/records", "/topics/%2e%2e%2f%2e%2e%2fetc%2fpasswd/records", "/topics//records"):
             assert (await http.client.post(path, json={"value": 1})).status_code in {400, 404}, path
-        assert [topic.name for topic in http.broker.topics()] == ["__consumer_offsets"]
+        assert [topic.name for topic in http.broker.topics] == ["__consumer_offsets"]
 
 
 async def test_the_topic_may_date_records_itself(http: HttpStage) -> None:
     """With LogAppendTime what a client says of the time does not count."""
     overrides = {"message.timestamp.type": "LogAppendTime"}
-    await http.broker.create_topic("t", format=Format.BATCH, overrides=overrides)
+    await http.broker.topics.create("t", format=Format.BATCH, overrides=overrides)
     await http.post("t", {"records": [{"value": 1, "timestamp_ms": 5}, {"value": 2, "timestamp_ms": 9}]})
     assert {record["timestamp_ms"] for record in (await http.read("t"))["records"]} == {http.clock.ms}
 
@@ -249,7 +249,7 @@ async def test_the_topic_may_date_records_itself(http: HttpStage) -> None:
 
 async def test_any_other_body_is_the_value(http: HttpStage) -> None:
     """Its type is kept as a header, unless curl said it by itself; key, partition and time are parameters."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     image = bytes(range(256))
     query = {"key": "ü", "partition": 1, "timestamp_ms": 7}
     answer = await http.post("t", image, params=query, headers={"content-type": "Image/PNG; x=y"})
@@ -266,7 +266,7 @@ async def test_any_other_body_is_the_value(http: HttpStage) -> None:
 
 async def test_bytes_on_a_plain_topic(http: HttpStage) -> None:
     """The value is all that it holds: the type is left out, a key is refused."""
-    await http.broker.create_topic("p", format=Format.PLAIN)
+    await http.broker.topics.create("p", format=Format.PLAIN)
     assert (await http.post("p", b"a value", headers={"content-type": "text/plain"})).status_code == 200
     answer = await http.post("p", b"another", params={"key": "k"})
     assert (answer.status_code, answer.json()["field"]) == (400, "key")
@@ -322,7 +322,7 @@ async def test_a_body_over_the_limit(tmp_path: Any, kind: str) -> None:
 
 async def test_a_record_over_the_topics_limit(http: HttpStage) -> None:
     """It is named, and none of its request is stored; one of just that size is taken."""
-    await http.broker.create_topic("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
+    await http.broker.topics.create("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
     answer = await http.post("t", {"records": [{"value": "a"}, {"value": "x" * 998, "key": "kkk"}]})
     assert (answer.status_code, answer.json()["field"], answer.json()["code"]) == (
         413, "records[1]", "MESSAGE_TOO_LARGE",
@@ -334,7 +334,7 @@ async def test_a_record_over_the_topics_limit(http: HttpStage) -> None:
 
 async def test_a_compacted_topic_needs_keys(http: HttpStage) -> None:
     """The record without one is named, and none of its request is stored."""
-    await http.broker.create_topic("t", format=Format.BATCH, overrides={"cleanup.policy": "compact,delete"})
+    await http.broker.topics.create("t", format=Format.BATCH, overrides={"cleanup.policy": "compact,delete"})
     answer = await http.post("t", {"records": [{"key": "a", "value": "a"}, {"value": "b"}]})
     assert (answer.status_code, answer.json()["field"], answer.json()["code"]) == (400, "records[1].key", "KEY_MISSING")
     assert end(http, "t") == 0
@@ -408,7 +408,7 @@ async def test_a_large_request_is_prepared_in_a_thread(http: HttpStage, monkeypa
     """With the same result, and the same words for what is wrong."""
     monkeypatch.setattr(producing, "HTTP_RECORDS_AT_ONCE_MAX", 2)
     monkeypatch.setattr(records, "HTTP_RECORDS_AT_ONCE_MAX", 2)
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     given = [{"value": n, "partition": n % 2} for n in range(9)]
     answer = await http.post("t", {"records": given})
     assert [(place["partition"], place["offset"]) for place in answer.json()["offsets"]] == [

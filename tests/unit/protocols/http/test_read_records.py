@@ -51,7 +51,7 @@ async def test_a_page_and_the_next(http: HttpStage) -> None:
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
 async def test_pages_by_size(http: HttpStage, format: Format) -> None:
     """`bytes_max` ends a page early, but never before its first record; nothing is lost between pages."""
-    await http.broker.create_topic("t", format=format)
+    await http.broker.topics.create("t", format=format)
     for _ in range(3):
         await fill(http, "t", 40, "x" * 100)
     sizes, found, offset = [], [], 0
@@ -151,7 +151,7 @@ async def test_a_download(http: HttpStage) -> None:
     assert answer.headers["content-type"] == "application/octet-stream"
     assert answer.headers["x-content-type-options"] == "nosniff"
     assert answer.headers["content-disposition"] == 'attachment; filename="t-0-0.bin"'
-    await http.broker.create_topic("p", format=Format.PLAIN)
+    await http.broker.topics.create("p", format=Format.PLAIN)
     await fill(http, "p", 2)
     assert (await http.client.get("/topics/p/records/5")).content == b"1"
     assert (await http.client.get("/topics/p/records/4")).status_code == 404
@@ -233,7 +233,7 @@ async def test_a_long_poll_on_a_topic_that_goes(http: HttpStage) -> None:
 
 async def test_inside_the_last_message_of_a_plain_topic(http: HttpStage) -> None:
     """Nothing follows yet: the next offset is the end, so that whoever waits there waits for new messages."""
-    await http.broker.create_topic("t", format=Format.PLAIN)
+    await http.broker.topics.create("t", format=Format.PLAIN)
     await http.post("t", {"records": [{"value": "one"}]})
     page = await http.read("t", offset=1)
     assert (page["records"], page["next_offset"]) == ([], 7)
@@ -242,7 +242,7 @@ async def test_inside_the_last_message_of_a_plain_topic(http: HttpStage) -> None
 @pytest.mark.parametrize("compression", list(Compression))
 async def test_compressed_batches(http: HttpStage, compression: Compression) -> None:
     """Whatever the codec; an offset may lie in the middle of a batch."""
-    await http.broker.create_topic("t", format=Format.BATCH)
+    await http.broker.topics.create("t", format=Format.BATCH)
     records = [Record(n, NOW_MS + n, b"k%d" % n, None if n == 7 else b"v%d" % n, (("h", None),)) for n in range(10)]
     await append(http, "t", encode(records, compression), 10)
     page = await http.read("t", offset=5, count=3)

@@ -28,7 +28,7 @@ async def produce(http: HttpStage, topic: str, *records: Any) -> list[Placed]:
 
 async def stored(http: HttpStage, topic: str, offset: int = 0) -> list[RecordAnswer]:
     chunk = await read(http.context, TopicPartition(topic, 0), offset, 1 << 20)
-    return [answer_of(0, record) for record in records_in(http.broker.topic(topic), chunk, offset).records]
+    return [answer_of(0, record) for record in records_in(http.broker.topics.get(topic), chunk, offset).records]
 
 
 async def refused(http: HttpStage, topic: str, *records: Any) -> Problem:
@@ -62,7 +62,7 @@ async def test_what_was_given_is_read_back(http: HttpStage) -> None:
 
 async def test_plain_topics_hold_values_only(http: HttpStage) -> None:
     """What else is given is refused by its field, and nothing of the request is stored."""
-    await http.broker.create_topic("p", format=Format.PLAIN)
+    await http.broker.topics.create("p", format=Format.PLAIN)
     placed = await produce(http, "p", {"value": "one"}, {"value": "three"})
     assert [place.offset for place in placed] == [0, 7]
     for extra in ({"key": "k"}, {"headers": {"h": "1"}}, {"timestamp_ms": 1}, {"value": None}):
@@ -75,7 +75,9 @@ async def test_plain_topics_hold_values_only(http: HttpStage) -> None:
 
 async def test_the_record_at_fault_is_named(http: HttpStage) -> None:
     """Whatever is wrong with a record is said with the path to it."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=2, overrides={"max.message.bytes": "1000"})
+    await http.broker.topics.create(
+        "t", format=Format.BATCH, partition_count=2, overrides={"max.message.bytes": "1000"}
+    )
     assert (await refused(http, "t", {"value": ""}, {"key": {"base64": "?"}})).field == "records[1].key.base64"
     assert (await refused(http, "t", {"value": ""}, {"partition": 2})).field == "records[1].partition"
     large = await refused(http, "t", {"value": ""}, {"value": "x" * 1001})
@@ -85,7 +87,7 @@ async def test_the_record_at_fault_is_named(http: HttpStage) -> None:
 
 async def test_many_records_are_batches_that_the_topic_takes(http: HttpStage) -> None:
     """A request larger than max.message.bytes becomes several batches of one append, numbered on."""
-    await http.broker.create_topic("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
+    await http.broker.topics.create("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
     placed = await produce(http, "t", *[{"value": "x" * 100, "key": str(n)} for n in range(100)])
     assert [place.offset for place in placed] == list(range(100))
     assert http.broker.appends == [1]
@@ -95,7 +97,7 @@ async def test_many_records_are_batches_that_the_topic_takes(http: HttpStage) ->
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
 async def test_offsets_in_all_their_forms(http: HttpStage, format: Format) -> None:
     """Numbers, both ends, the last so many, and times."""
-    await http.broker.create_topic("t", format=format)
+    await http.broker.topics.create("t", format=format)
     places = await produce(http, "t", *[{"value": "x" * 1000 + str(n)} for n in range(300)])
     offsets = [place.offset for place in places]
     end = http.broker.bounds(TopicPartition("t", 0)).high_watermark
@@ -114,7 +116,7 @@ async def test_offsets_in_all_their_forms(http: HttpStage, format: Format) -> No
 async def test_the_last_records_are_looked_for_so_far_back(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     """In a plain topic of large records fewer than asked for may be found, but not none."""
     monkeypatch.setattr(reading, "HTTP_LAST_SIZE_MAX", 16 * 1024)
-    await http.broker.create_topic("t", format=Format.PLAIN)
+    await http.broker.topics.create("t", format=Format.PLAIN)
     places = await produce(http, "t", *[{"value": "x" * 10_000}] * 5)
     assert await resolve_offset(http.context, TopicPartition("t", 0), "-4") == places[-1].offset
     places = await produce(http, "t", {"value": "x" * 100_000})
@@ -125,7 +127,7 @@ async def test_markers_and_aborted_records_are_not_among_the_last(
     http: HttpStage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last ten records are ten that readers see, unless that means to read too much."""
-    await http.broker.create_topic("t", format=Format.BATCH)
+    await http.broker.topics.create("t", format=Format.BATCH)
     for producer_id, role in enumerate([Role.COMMIT, Role.ABORT, Role.COMMIT, Role.ABORT]):
         await http.broker.append([part(producer_id, 0, "a", "b"), marker(producer_id, role)], atomic=True)
     for text, offset in {"-1": 7, "-2": 6, "-3": 1, "-4": 0, "-9": 0}.items():
@@ -136,7 +138,7 @@ async def test_markers_and_aborted_records_are_not_among_the_last(
 
 async def test_the_newest_record_of_a_key_is_found(http: HttpStage) -> None:
     """However far back it lies, and in whichever partition; a deleted key has a null value."""
-    await http.broker.create_topic("kv", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("kv", format=Format.BATCH, partition_count=3)
     old = [{"key": "far/ü", "value": str(number)} for number in range(3)]
     await produce(http, "kv", *old, *[{"key": f"far/ü{number}", "value": "x"} for number in range(9_000)])
     await produce(http, "kv", {"key": "odd", "value": "here", "partition": 0}, {"key": "gone"})
@@ -148,5 +150,5 @@ async def test_the_newest_record_of_a_key_is_found(http: HttpStage) -> None:
     assert [(await newest(key))["value"] for key in ("odd", "gone")] == ["here", None]
     assert (await newest("odd", partition=0))["partition"] == 0
     assert (await newest("odd", partition=1))["code"] == (await newest("never"))["code"] == "NO_RECORD"
-    await http.broker.create_topic("plain", format=Format.PLAIN)
+    await http.broker.topics.create("plain", format=Format.PLAIN)
     assert (await http.client.get("/topics/plain/keys/x")).status_code == 400

@@ -65,7 +65,7 @@ async def test_v2_binary(http: HttpStage) -> None:
 
 async def test_v2_partitions(http: HttpStage) -> None:
     """In the record, in the path, or by the key as its stored bytes hash."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     answer = await produce_v2(http, "/topics/t", {"records": [{"value": 1, "partition": 2}]})
     assert answer.json()["offsets"][0]["partition"] == 2
     answer = await produce_v2(http, "/topics/t/partitions/1", {"records": [{"value": 1, "key": "k"}, {"value": 2}]})
@@ -118,7 +118,7 @@ async def test_v2_unknown_topic(tmp_path: Path) -> None:
 
 async def test_v3_a_record(http: HttpStage) -> None:
     """Each type of data, headers in base64, a time; the report has the original's shape."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=2)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     (report,) = await produce_v3(
         http,
         {
@@ -189,7 +189,7 @@ async def test_v3_many_records(http: HttpStage, between: str) -> None:
 )
 async def test_v3_a_wrong_record_is_reported_and_the_others_are_stored(http: HttpStage, record: Any, code: int) -> None:
     """Its report has the error in its place."""
-    await http.broker.create_topic("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
+    await http.broker.topics.create("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
     good = {"value": {"type": "STRING", "data": "good"}}
     first, second, third = await produce_v3(http, good, record, good)
     assert (first["error_code"], first["offset"]) == (200, 0)
@@ -200,7 +200,7 @@ async def test_v3_a_wrong_record_is_reported_and_the_others_are_stored(http: Htt
 
 async def test_v3_keys_on_a_plain_topic(http: HttpStage) -> None:
     """What a plain topic cannot hold is reported as such."""
-    await http.broker.create_topic("t", format=Format.PLAIN)
+    await http.broker.topics.create("t", format=Format.PLAIN)
     good = {"value": {"type": "STRING", "data": "good"}}
     reports = await produce_v3(http, good, {**good, "key": {"type": "STRING", "data": "k"}}, good)
     assert [report["error_code"] for report in reports] == [200, 40002, 200]

@@ -325,7 +325,7 @@ async def test_a_live_stream_ends_with_the_right(site: Site) -> None:
     await site.allow("allow alice read topic:orders")
     context, hub = site.context, Hub(site.context)
     session = context.security.session("http", "10.0.0.7", "alice")
-    topic = context.broker.topic("orders")
+    topic = context.broker.topics.get("orders")
     wanted = Wanted(topic, None, View(), None, SERVER_SENT_EVENTS)
     start = await at_offset(context, topic, None, "earliest")
     output = KeptOutlet()

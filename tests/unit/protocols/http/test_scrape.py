@@ -37,7 +37,7 @@ async def scraped(http: HttpStage, accept: str = "text/plain") -> Exposition:
 
 async def filled(http: HttpStage) -> None:
     """A topic with three partitions, of which two hold records, and a group that has read some."""
-    await http.broker.broker.create_topic("orders", format=Format.BATCH, partition_count=3)
+    await http.broker.broker.topics.create("orders", format=Format.BATCH, partition_count=3)
     for partition, count in ((0, 5), (2, 2)):
         for _ in range(count):
             await http.post("orders", {"records": [{"value": "x", "partition": partition}]})
@@ -88,7 +88,7 @@ async def test_partitions_and_groups_are_told_as_they_are(http: HttpStage) -> No
     found = await scraped(http)
     for name in ("logmq_log_high_watermark", "kafka_topic_partition_current_offset"):
         assert found.series(name, topic="orders") == {("0", "orders"): 5, ("1", "orders"): 0, ("2", "orders"): 2}
-    for partition in http.context.broker.topic("orders").partitions():
+    for partition in http.context.broker.topics.get("orders").partitions():
         labels = {"topic": "orders", "partition": str(partition.index)}
         kept = http.context.broker.records.statistics(partition)
         assert found.value("logmq_log_size_bytes", **labels) == kept.size_bytes
@@ -135,7 +135,7 @@ async def test_counters_add_up(http: HttpStage) -> None:
 async def test_a_scrape_is_made_in_slices(http: HttpStage) -> None:
     """Others have their turn between them."""
     for number in range(5):
-        await http.broker.broker.create_topic(f"t{number}", format=Format.BATCH, partition_count=200)
+        await http.broker.broker.topics.create(f"t{number}", format=Format.BATCH, partition_count=200)
     turns = 0
     scraping = asyncio.ensure_future(partition_series(http.context.broker))
     while not scraping.done():

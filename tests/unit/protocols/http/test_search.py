@@ -45,7 +45,7 @@ async def offsets(http: HttpStage, topic: str, **query: Any) -> list[int]:
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
 async def test_matches_and_the_end(http: HttpStage, format: Format) -> None:
     """Records that hold the text, in order, as reading gives them; then what was scanned."""
-    await http.broker.create_topic("t", format=format)
+    await http.broker.topics.create("t", format=format)
     for start in range(0, 1000, 100):
         await http.post("t", {"records": [{"value": f"number {n};"} for n in range(start, start + 100)]})
     found = await search_in(http, "t", query="number 77")
@@ -79,7 +79,7 @@ async def test_escaped_json_is_found_as_text(http: HttpStage) -> None:
         r'{"name": "Garc\u00eda"}', r'"GARC\u00CDA"', r'"\ud83d\ude00"', r'"a\/b"', r'"\u003cb\u003e"', r'"C:\\u00eda"',
     ]  # fmt: skip
     for format in (Format.BATCH, Format.PLAIN):
-        await http.broker.create_topic(format.value, format=format)
+        await http.broker.topics.create(format.value, format=format)
         places = (await http.post(format.value, {"records": [{"value": text} for text in escaped]})).json()["offsets"]
         places = [place["offset"] for place in places]
         assert await offsets(http, format.value, query="garcía") == places[:2]
@@ -91,7 +91,7 @@ async def test_escaped_json_is_found_as_text(http: HttpStage) -> None:
 
 async def test_where_to_search(http: HttpStage) -> None:
     """All partitions in turn, or one; from an offset on, up to another; up to so many matches."""
-    await http.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     for partition in range(3):
         await http.post("t", {"records": [{"value": f"hit {n}"} for n in range(10)]}, params={"partition": partition})
     found = [
@@ -110,7 +110,7 @@ async def test_where_to_search(http: HttpStage) -> None:
 @pytest.mark.parametrize("compression", list(Compression))
 async def test_compressed_batches(http: HttpStage, compression: Compression) -> None:
     """They are looked into, whatever the codec."""
-    await http.broker.create_topic("t", format=Format.BATCH)
+    await http.broker.topics.create("t", format=Format.BATCH)
     for start in (0, 10):
         batch = encode([Record(n, NOW_MS, None, b"value %d" % (start + n)) for n in range(10)], compression)
         await http.broker.append([Append(TopicPartition("t", 0), batch, (0,), (0,), 10, NOW_MS)])

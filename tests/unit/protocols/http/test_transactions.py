@@ -15,7 +15,7 @@ OFFSET = {"group": "billing", "topic": "in", "partition": 0, "offset": 3}
 
 async def test_everything_is_stored_together(http: HttpStage) -> None:
     """In topics of both formats, in the order of the request; missing topics are created."""
-    await http.broker.create_topic("in", format=Format.PLAIN)
+    await http.broker.topics.create("in", format=Format.PLAIN)
     body = {"records": [ORDER, {"topic": "in", "value": "x"}, {**ORDER, "key": "k"}], "offsets": [OFFSET]}
     answer = await http.client.post("/transactions", json=body)
     assert answer.json() == {
@@ -43,8 +43,8 @@ async def test_everything_is_stored_together(http: HttpStage) -> None:
 )
 async def test_nothing_is_stored_if_a_part_is_wrong(http: HttpStage, body: Any, field: str) -> None:
     """The problem names the part."""
-    await http.broker.create_topic("in", format=Format.PLAIN)
-    await http.broker.create_topic("orders", format=Format.BATCH)
+    await http.broker.topics.create("in", format=Format.PLAIN)
+    await http.broker.topics.create("orders", format=Format.BATCH)
     answer = await http.client.post("/transactions", json=body)
     assert (answer.status_code // 100, answer.json()["field"]) == (4, field)
     assert (await http.read("orders"))["records"] == []

@@ -102,7 +102,7 @@ class AdminSession:
 
     async def make(self, name: str, partition_count: int = 1, **overrides: str) -> None:
         """Create a topic with settings, whose names have `_` instead of `.`."""
-        await self.broker.create_topic(
+        await self.broker.topics.create(
             name,
             format=Format.BATCH,
             partition_count=partition_count,

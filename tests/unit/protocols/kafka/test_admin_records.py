@@ -46,7 +46,7 @@ async def test_records_are_deleted_up_to_an_offset_for_good(tmp_path: Path) -> N
         assert await trim(client, "t", 4, -1) == [(4, ErrorCode.none), (10, ErrorCode.none)]
         assert await trim(client, "t", 2, version=0) == [(4, ErrorCode.none)]
     async with admin_session(tmp_path) as client:
-        bounds = [client.broker.records.bounds(one) for one in client.broker.topic("t").partitions()]
+        bounds = [client.broker.records.bounds(one) for one in client.broker.topics.get("t").partitions()]
         assert [(one.log_start_offset, one.high_watermark) for one in bounds] == [(4, 10), (10, 10)]
 
 
@@ -66,7 +66,7 @@ async def test_without_a_policy_records_stay_until_they_are_deleted(client: Admi
     """An empty cleanup.policy, which Kafka has since 4.2, is retention without a limit."""
     await client.make("t", cleanup_policy="", retention_ms="1")
     await client.put("t", 3)
-    assert not client.broker.topic("t").settings.has_retention
+    assert not client.broker.topics.get("t").settings.has_retention
     assert await trim(client, "t", 2) == [(2, ErrorCode.none)]
 
 
@@ -108,7 +108,7 @@ async def test_a_producer_id_is_given_out_once(tmp_path: Path) -> None:
                 )
                 assert (response.error_code, response.producer_epoch) == (ErrorCode.none, 0)
                 seen.append(response.producer_id)
-            seen += [await client.broker.new_producer_id() for _ in range(PRODUCER_ID_BLOCK_SIZE)]
+            seen += [await client.broker.producer_ids.next() for _ in range(PRODUCER_ID_BLOCK_SIZE)]
     assert len(set(seen)) == len(seen) and min(seen) >= 0
 
 

@@ -47,7 +47,7 @@ async def test_a_topic_is_there_when_its_creation_is_answered(client: AdminSessi
     assert (made.error_code, made.num_partitions, made.replication_factor) == (ErrorCode.none, 3, 1)
     described = {config.name: (config.value, config.config_source) for config in made.configs}
     assert described["retention.ms"] == ("1000", 1) and described["segment.bytes"] == ("1073741824", 5)
-    topic = client.broker.topic("orders")
+    topic = client.broker.topics.get("orders")
     assert (topic.format, topic.partition_count, topic.settings.retention_ms) == (Format.BATCH, 3, 1000)
 
 
@@ -56,7 +56,7 @@ async def test_names_that_begin_with_two_underscores_are_free(client: AdminSessi
     """As in Kafka, which reserves only the names of its own topics."""
     (made,) = await create(client, new(name))
     assert made.error_code is ErrorCode.none
-    assert not client.broker.topic(name).internal
+    assert not client.broker.topics.get(name).internal
 
 
 async def test_minus_one_means_the_usual(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ async def test_a_topic_that_cannot_be_is_refused_with_kafkas_code(
     refused, good = await create(client, new("t") | changed, new("good"), validate_only=validate_only)
     assert refused.error_code is code and refused.error_message
     assert good.error_code is ErrorCode.none
-    assert {topic.name for topic in client.broker.topics() if not topic.internal} == (
+    assert {topic.name for topic in client.broker.topics if not topic.internal} == (
         {"there"} if validate_only else {"there", "good"}
     )
 
@@ -125,7 +125,7 @@ async def test_a_name_given_twice_is_refused_once(client: AdminSession) -> None:
     (refused,) = await create(client, new("t"), new("t", num_partitions=2))
     assert refused.error_code is ErrorCode.invalid_request
     with pytest.raises(UnknownTopic):
-        client.broker.topic("t")
+        client.broker.topics.get("t")
 
 
 async def test_validation_describes_the_topic_that_would_be(client: AdminSession) -> None:
@@ -151,7 +151,7 @@ async def test_topics_are_deleted_by_name_and_by_id(client: AdminSession) -> Non
     response = await client.ask("delete_topics", topics=topics, timeout=SECOND)
     assert [(one.name, one.error_code) for one in response.responses] == [("b", ErrorCode.none), ("c", ErrorCode.none)]
     assert response.responses[1].topic_id == made.topic_id
-    assert all(topic.internal for topic in client.broker.topics())
+    assert all(topic.internal for topic in client.broker.topics)
 
 
 async def test_what_cannot_be_deleted_is_said_by_code(client: AdminSession) -> None:
@@ -193,10 +193,10 @@ async def test_partitions_only_grow(client: AdminSession) -> None:
     assert await grow(client, ("t", 1, None)) == [ErrorCode.invalid_partitions]
     assert await grow(client, ("t", 10_001, None)) == [ErrorCode.invalid_partitions]
     assert await grow(client, ("t", 4, None), validate_only=True) == [ErrorCode.none]
-    assert client.broker.topic("t").partition_count == 2
+    assert client.broker.topics.get("t").partition_count == 2
     assert await grow(client, ("t", 4, ({"broker_ids": (0,)},) * 2)) == [ErrorCode.none]
     await client.put("t", 1, index=3)
-    bounds = map(client.broker.records.bounds, client.broker.topic("t").partitions())
+    bounds = map(client.broker.records.bounds, client.broker.topics.get("t").partitions())
     assert [each.high_watermark for each in bounds] == [3, 0, 0, 1]
 
 
@@ -209,7 +209,7 @@ async def test_partitions_that_cannot_be_are_refused_with_kafkas_code(client: Ad
     assert await grow(client, ("t", 2, (other_broker,))) == [ErrorCode.invalid_replica_assignment]
     assert await grow(client, ("t", 2, None), ("t", 3, None)) == [ErrorCode.invalid_request]
     assert await grow(client, ("__consumer_offsets", 100, None)) == [ErrorCode.invalid_topic_exception]
-    assert client.broker.topic("t").partition_count == 1
+    assert client.broker.topics.get("t").partition_count == 1
 
 
 # -- describe ----------------------------------------------------------------------------------------------------------
@@ -244,7 +244,7 @@ async def test_all_topics_are_described_where_none_are_named(client: AdminSessio
     await client.make("a")
     response = await client.ask("describe_topic_partitions", topics=())
     assert {topic.name: topic.is_internal for topic in response.topics} == {
-        topic.name: topic.internal for topic in client.broker.topics()
+        topic.name: topic.internal for topic in client.broker.topics
     }
 
 
@@ -292,7 +292,7 @@ async def test_topics_are_not_made_by_metadata_where_that_is_off(tmp_path: Path)
         response = await client.ask("metadata", 4, topics=({"name": "t"},), allow_auto_topic_creation=True)
         assert [topic.error_code for topic in response.topics] == [ErrorCode.unknown_topic_or_partition]
         with pytest.raises(UnknownTopic):
-            client.broker.topic("t")
+            client.broker.topics.get("t")
 
 
 def test_the_broker_under_test_is_the_real_one(client: AdminSession) -> None:

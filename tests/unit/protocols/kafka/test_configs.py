@@ -241,13 +241,13 @@ async def test_replacing_leaves_nothing_of_what_was_set(tmp_path: Path) -> None:
     async with admin_session(tmp_path) as client:
         await client.make("t", retention_ms="5", preallocate="true")
         assert await replace(client, "t", segment_bytes="2048", only=True) is ErrorCode.none
-        assert client.broker.topic("t").settings.retention_ms == 5
+        assert client.broker.topics.get("t").settings.retention_ms == 5
         assert await replace(client, "t", segment_bytes="2048", flush_ms="9") is ErrorCode.none
     async with admin_session(tmp_path) as client:
-        assert client.broker.topic("t").overrides == {"segment.bytes": 2048, "flush.ms": "9"}
-        assert client.broker.topic("t").settings.segment_size_bytes == 2048
+        assert client.broker.topics.get("t").overrides == {"segment.bytes": 2048, "flush.ms": "9"}
+        assert client.broker.topics.get("t").settings.segment_size_bytes == 2048
         assert await replace(client, "t") is ErrorCode.none
-        assert client.broker.topic("t").overrides == {}
+        assert client.broker.topics.get("t").overrides == {}
 
 
 async def test_single_settings_are_set_and_taken_away(client: AdminSession) -> None:
@@ -255,11 +255,11 @@ async def test_single_settings_are_set_and_taken_away(client: AdminSession) -> N
     await client.make("t", retention_ms="5", max_message_bytes="100")
     done = await change(client, ("retention.ms", DELETE, None), ("message.timestamp.type", SET, "LogAppendTime"))
     assert done is ErrorCode.none
-    settings = client.broker.topic("t").settings
+    settings = client.broker.topics.get("t").settings
     assert (settings.retention_ms, settings.message_size_max_bytes) == (None, 100)
     assert settings.message_timestamp_type == "LogAppendTime"
     assert await change(client, ("flush.ms", SET, "1"), only=True) is ErrorCode.none
-    assert "flush.ms" not in client.broker.topic("t").overrides
+    assert "flush.ms" not in client.broker.topics.get("t").overrides
 
 
 async def test_lists_grow_and_shrink(client: AdminSession) -> None:
@@ -268,7 +268,7 @@ async def test_lists_grow_and_shrink(client: AdminSession) -> None:
 
     async def after(operation: int, value: str) -> tuple[ErrorCode, str]:
         code = await change(client, ("cleanup.policy", operation, value))
-        return code, client.broker.topic("t").settings.cleanup_policy
+        return code, client.broker.topics.get("t").settings.cleanup_policy
 
     assert await after(APPEND, "compact") == (ErrorCode.none, "delete,compact")
     assert await after(APPEND, "compact") == (ErrorCode.none, "delete,compact")
@@ -296,7 +296,7 @@ async def test_a_change_that_cannot_be_changes_nothing(
     """It is refused with Kafka's code, and no setting in the request changes."""
     await client.make("t", retention_ms="5")
     assert await change(client, *changes) is code
-    assert client.broker.topic("t").overrides == {"retention.ms": 5}
+    assert client.broker.topics.get("t").overrides == {"retention.ms": 5}
 
 
 async def test_the_brokers_own_topics_cannot_be_changed(client: AdminSession) -> None:
@@ -313,7 +313,7 @@ async def test_a_resource_given_twice_is_refused(client: AdminSession) -> None:
     resource = {"resource_type": TOPIC, "resource_name": "t", "configs": ({"name": "flush.ms", "value": "1"},)}
     response = await client.ask("alter_configs", resources=(resource, resource), validate_only=False)
     assert {one.error_code for one in response.responses} == {ErrorCode.invalid_request}
-    assert client.broker.topic("t").overrides == {}
+    assert client.broker.topics.get("t").overrides == {}
 
 
 async def test_a_request_names_so_many_resources_at_most(client: AdminSession) -> None:

@@ -51,7 +51,7 @@ async def test_joining(client: AdminSession) -> None:
     response = await beat(client)
     assert (response.error_code, response.member_id, response.member_epoch) == (ErrorCode.none, "a", 1)
     (topic,) = response.assignment.topic_partitions
-    assert (topic.topic_id, topic.partitions) == (topic_id(client.broker.topic("orders")), (0, 1, 2))
+    assert (topic.topic_id, topic.partitions) == (topic_id(client.broker.topics.get("orders")), (0, 1, 2))
     assert response.heartbeat_interval == timedelta(seconds=5)
     again = await beat(client, "a", 1)
     assert (again.error_code, again.assignment) == (ErrorCode.none, None)
@@ -73,7 +73,7 @@ async def test_handing_over(client: AdminSession) -> None:
     told = await beat(client, "a", 1)
     kept = assigned(told)
     assert len(kept) == 2
-    owned = ({"topic_id": topic_id(client.broker.topic("orders")), "partitions": tuple(kept)},)
+    owned = ({"topic_id": topic_id(client.broker.topics.get("orders")), "partitions": tuple(kept)},)
     assert (await beat(client, "a", 1, topic_partitions=owned)).member_epoch == 2
     assert len(assigned(await beat(client, "b", 2))) == 1
 
@@ -186,7 +186,7 @@ async def test_a_group_moves_over_while_its_members_read(client: AdminSession) -
     """A member joins a stable classic group with the new protocol. The old member keeps its generation, is asked to
     join again, gets its share by JoinGroup and SyncGroup, commits, and leaves; admin clients see the protocol of each
     member."""
-    whole = encode_assignment(client.broker.topic("orders").partitions())
+    whole = encode_assignment(client.broker.topics.get("orders").partitions())
     old = await member(client, whole)
     new = await beat(client, "new")
     assert (new.error_code, assigned(new)) == (ErrorCode.none, [])
@@ -216,7 +216,7 @@ async def test_a_classic_member_joins_a_consumer_group(client: AdminSession) -> 
     assert (joined.error_code, joined.protocol_name) == (ErrorCode.none, "range")
     kept = assigned(await beat(client, "a", 1))
     assert len(kept) == 2
-    owned = ({"topic_id": topic_id(client.broker.topic("orders")), "partitions": kept},)
+    owned = ({"topic_id": topic_id(client.broker.topics.get("orders")), "partitions": kept},)
     await beat(client, "a", 1, topic_partitions=owned)
     group = {"group_id": "billing", "member_id": joined.member_id}
     told = await client.ask("heartbeat", 3, **group, generation_id=joined.generation_id)
@@ -296,7 +296,7 @@ async def test_a_restart_goes_unnoticed(tmp_path: Path) -> None:
         assert await commit(after, member_id="a", generation_id_or_member_epoch=1, group_instance_id="i") == [
             ErrorCode.none
         ]
-        owned = ({"topic_id": topic_id(after.broker.topic("orders")), "partitions": tuple(kept)},)
+        owned = ({"topic_id": topic_id(after.broker.topics.get("orders")), "partitions": tuple(kept)},)
         given_up = await beat(after, "a", 1, instance_id="i", topic_partitions=owned)
         assert given_up.error_code is ErrorCode.none and given_up.member_epoch > 1
         assert len(assigned(await beat(after, "b", waiting.member_epoch))) == 1

@@ -33,13 +33,13 @@ IDS_SINCE = 13
 
 @pytest.fixture
 async def topic(staged: Stage) -> str:
-    await staged.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await staged.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     return "t"
 
 
 def named(staged: Stage, topic: str, version: int) -> Any:
     """A topic as each version names it: by name or by id."""
-    return topic_id(staged.broker.topic(topic)) if version >= IDS_SINCE else topic
+    return topic_id(staged.broker.topics.get(topic)) if version >= IDS_SINCE else topic
 
 
 async def put(client: KafkaSession, topic: str, *data: bytes) -> None:
@@ -71,10 +71,10 @@ async def test_kio_reads_every_version(staged: Stage, topic: str, version: int) 
 async def test_an_unknown_id_has_its_own_error(staged: Stage, topic: str) -> None:
     """An id that no topic has, or no longer has, is UNKNOWN_TOPIC_ID; a topic that is created again gets a new id."""
     client = staged.session()
-    old = topic_id(staged.broker.topic(topic))
+    old = topic_id(staged.broker.topics.get(topic))
     assert (await client.ask("fetch", 13, **fetch_fields(old, {0: 0}))).responses[0].partitions[0].error_code.value == 0
     await staged.broker.drop_topic(topic)
-    await staged.broker.create_topic(topic, format=Format.BATCH)
+    await staged.broker.topics.create(topic, format=Format.BATCH)
     for unknown in (old, UUID(int=7)):
         response = await client.ask("fetch", 13, **fetch_fields(unknown, {0: 0}))
         assert response.responses[0].topic_id == unknown
@@ -265,7 +265,7 @@ async def records_from(client: KafkaSession, offset: int, **more: int) -> list[R
 
 async def test_any_offset_in_a_frame_leads_to_its_record(staged: Stage) -> None:
     """A record of a plain topic has the offset of its last byte, so the offset after it is the next one, or the end."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     await put_plain(staged, b"hello", b"", b"w" * 300)
     client = staged.session()
     for offset in range(317):
@@ -278,7 +278,7 @@ async def test_any_offset_in_a_frame_leads_to_its_record(staged: Stage) -> None:
 
 async def test_the_middle_of_a_long_frame(staged: Stage) -> None:
     """It is found however far its start is; if that was deleted, the next record is meant."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     await put_plain(staged, b"a", b"b" * 900_000, b"c")
     client = staged.session()
     assert [len(one.value or b"") for one in await records_from(client, 900_000)] == [900_000, 1]
@@ -288,7 +288,7 @@ async def test_the_middle_of_a_long_frame(staged: Stage) -> None:
 
 async def test_records_of_a_plain_topic_have_the_times_of_their_commits(staged: Stage) -> None:
     """Not that of the Fetch."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     times = []
     for _ in range(3):
         staged.clock.ms += 60_000
@@ -302,7 +302,7 @@ async def test_records_of_a_plain_topic_have_the_times_of_their_commits(staged: 
 @pytest.mark.parametrize("size_max", [1, 100, 200, 1000, 5000, 20_000])
 async def test_limits_hold_for_plain_topics(staged: Stage, size_max: int) -> None:
     """Only the first record may be larger than the limit, and reading on brings every record once."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     payloads = [bytes(size) for size in (10, 6000, 50, 0, 0, 0, *range(300))]
     await put_plain(staged, *payloads)
     client, offset, found = staged.session(), 0, []
@@ -317,10 +317,12 @@ async def test_limits_hold_for_plain_topics(staged: Stage, size_max: int) -> Non
 
 async def test_a_thousand_partitions(staged: Stage) -> None:
     """A Fetch of 1,000 empty partitions waits for all, wakes for any, and leaves nothing behind."""
-    await staged.broker.create_topic("wide", format=Format.BATCH, partition_count=1000)
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=1000)
     reader, writer = staged.session(), staged.session()
     offsets = dict.fromkeys(range(1000), 0)
-    sent = reader.send("fetch", 13, **fetch_fields(topic_id(staged.broker.topic("wide")), offsets, wait_ms=3_600_000))
+    sent = reader.send(
+        "fetch", 13, **fetch_fields(topic_id(staged.broker.topics.get("wide")), offsets, wait_ms=3_600_000)
+    )
     await until(lambda: staged.broker.waits == 1)
     assert len(asyncio.all_tasks()) < 20
     fields = produce_fields("wide", batch(b"x"))

@@ -109,7 +109,7 @@ async def commit(client: AdminSession, offset: int = 5, version: int | None = No
     topics = (
         {
             "name": "orders",
-            "topic_id": topic_id(client.broker.topic("orders")),
+            "topic_id": topic_id(client.broker.topics.get("orders")),
             "partitions": (
                 {
                     "partition_index": 0,
@@ -360,7 +360,7 @@ async def test_fetch_offsets(client: AdminSession, version: int) -> None:
     """With its metadata, and from version 5 on with its leader epoch; -1 if there is none. Without topics, all are
     returned (version 2)."""
     await commit(client)
-    orders_id = topic_id(client.broker.topic("orders"))
+    orders_id = topic_id(client.broker.topics.get("orders"))
     wanted = (
         {"name": "orders", "topic_id": orders_id, "partition_indexes": (0, 1)},
         {"name": "nothing", "topic_id": UUID(int=7), "partition_indexes": (0,)},
@@ -392,7 +392,7 @@ async def test_what_version_0_1_made_clients_commit_for_a_plain_topic(client: Ad
     The group goes on with the next record, and its lag is right from then on. Any other offset remains as it is.
     """
     await client.broker.drop_topic("orders")
-    await client.broker.create_topic("orders", format=Format.PLAIN)
+    await client.broker.topics.create("orders", format=Format.PLAIN)
     data, starts = frames.encode([b"first", b"x" * 40_000, b"last"])
     await client.broker.records.append([Append(ORDERS, data, starts, starts, len(data))])
     end = len(data)

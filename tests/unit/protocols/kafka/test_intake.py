@@ -156,7 +156,7 @@ async def test_nobody_is_dropped_while_there_is_room(hall: Hall) -> None:
 
 @pytest.fixture
 async def topic(staged: Stage) -> str:
-    await staged.broker.create_topic("t", format=Format.BATCH, overrides={"max.message.bytes": str(SIZE_MAX)})
+    await staged.broker.topics.create("t", format=Format.BATCH, overrides={"max.message.bytes": str(SIZE_MAX)})
     return "t"
 
 

@@ -29,7 +29,7 @@ VERSIONS = {"client_software_name": "test", "client_software_version": "1"}
 
 @pytest.fixture
 async def topic(staged: Stage) -> str:
-    await staged.broker.create_topic("t", format=Format.BATCH, partition_count=2)
+    await staged.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     return "t"
 
 

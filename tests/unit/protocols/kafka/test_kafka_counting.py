@@ -41,7 +41,7 @@ def test_names_are_kafkas() -> None:
 async def test_requests_count_when_they_are_answered(tmp_path: Path) -> None:
     """Whether the answer is immediate or not, with the time since the request arrived."""
     async with stage(tmp_path) as staged:
-        await staged.broker.broker.create_topic("t", format=Format.BATCH)
+        await staged.broker.broker.topics.create("t", format=Format.BATCH)
         session = staged.session()
         await session.ask("api_versions", 3, client_software_name="x", client_software_version="1")
         staged.broker.held = True
@@ -59,7 +59,7 @@ async def test_requests_count_when_they_are_answered(tmp_path: Path) -> None:
 async def test_errors_count_by_api_and_code(tmp_path: Path) -> None:
     """One for each partition, topic or group with an error in the response, for hand-packed APIs and all others."""
     async with stage(tmp_path) as staged:
-        await staged.broker.broker.create_topic("t", format=Format.BATCH)
+        await staged.broker.broker.topics.create("t", format=Format.BATCH)
         session = staged.session()
         await session.ask("produce", 9, **produce_fields("t", batch(b"a"), batch(b"b"), batch(b"c")))
         await session.ask("fetch", 11, **fetch_fields("t", {0: 5, 1: 0}))

@@ -31,7 +31,7 @@ VERSIONS = range(APIS[3].min_version, APIS[3].max_version + 1)
 async def test_kio_reads_every_version(staged: Stage, version: int) -> None:
     """The hand-packed response has the same content in every version: the broker, the topics, their partitions and
     errors."""
-    topic = await staged.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    topic = await staged.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     client = staged.session()
     response = await client.ask("metadata", version, **metadata_fields("t", "no such", "a b", create=False))
     (broker,) = response.brokers
@@ -57,7 +57,7 @@ async def test_kio_reads_every_version(staged: Stage, version: int) -> None:
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_all_topics_or_none(staged: Stage, version: int) -> None:
     """No list means all topics. An empty list means none, except in version 0, which cannot ask for all otherwise."""
-    await staged.broker.create_topic("t", format=Format.BATCH)
+    await staged.broker.topics.create("t", format=Format.BATCH)
     client = staged.session()
     if version >= 1:
         everything = (await client.ask("metadata", version, **metadata_fields(everything=True))).topics
@@ -68,7 +68,7 @@ async def test_all_topics_or_none(staged: Stage, version: int) -> None:
 
 async def test_topics_are_asked_for_by_id(staged: Stage) -> None:
     """From version 12 on, a topic can be requested by id; an unknown id has its own error."""
-    topic = await staged.broker.create_topic("t", format=Format.BATCH)
+    topic = await staged.broker.topics.create("t", format=Format.BATCH)
     client = staged.session()
     unknown = topic_id(topic).__class__(int=5)
     known, missing = (await client.ask("metadata", 12, **metadata_fields(topic_id(topic), unknown))).topics
@@ -83,7 +83,7 @@ async def test_topics_are_made_when_asked_for(staged: Stage) -> None:
     assert refused.error_code.name == "unknown_topic_or_partition"
     (made,) = (await client.ask("metadata", 12, **metadata_fields("t"))).topics
     assert (made.error_code.value, len(made.partitions)) == (0, 1)
-    assert staged.broker.topic("t").format is Format.BATCH
+    assert staged.broker.topics.get("t").format is Format.BATCH
     (old,) = (await client.ask("metadata", 3, **metadata_fields("u"))).topics
     assert old.error_code.value == 0
 
@@ -96,7 +96,7 @@ async def test_a_topic_that_nobody_can_be_asked_for_is_unknown(staged: Stage, mo
         raise Unavailable("nobody answers")
 
     monkeypatch.setattr(type(staged.broker), "alone", False, raising=False)
-    monkeypatch.setattr(staged.broker, "refresh_topics", unavailable, raising=False)
+    monkeypatch.setattr(staged.broker.topics, "refresh", unavailable)
     (refused,) = (await staged.session().ask("metadata", 12, **metadata_fields("t", create=False))).topics
     assert refused.error_code.name == "unknown_topic_or_partition"
 
@@ -118,7 +118,7 @@ async def test_twenty_thousand_topics(staged: Stage) -> None:
     names = [f"topic-{number}" for number in range(20_000)]
     client.send("metadata", 12, **metadata_fields(*names, *names[:1000]))
     data = await client.response()
-    assert len(staged.broker.topics()) <= TOPICS_CREATED_MAX + 1
+    assert len(list(staged.broker.topics)) <= TOPICS_CREATED_MAX + 1
     assert len(data) < 100 * len(names)
     # 5 bytes of header; throttle time; one broker; cluster and controller; then the count of topics, plus one.
     count, position = 0, data.index(b"c" * 22) + 22 + 4
@@ -132,7 +132,7 @@ async def test_twenty_thousand_topics(staged: Stage) -> None:
 
 async def test_a_thousand_partitions(staged: Stage) -> None:
     """All are described, in order."""
-    await staged.broker.create_topic("wide", format=Format.BATCH, partition_count=1000)
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=1000)
     (topic,) = (await staged.session().ask("metadata", 12, **metadata_fields("wide"))).topics
     assert [partition.partition_index for partition in topic.partitions] == list(range(1000))
 
@@ -160,7 +160,7 @@ async def offsets(client: KafkaSession, version: int, timestamp: int, **more: in
 async def test_offsets_by_time(staged: Stage, version: int) -> None:
     """-1 is the end, -2 and -4 are the beginning, and -3 is the latest time. A time finds the first record at or after
     it."""
-    await staged.broker.create_topic("t", format=Format.BATCH)
+    await staged.broker.topics.create("t", format=Format.BATCH)
     client = staged.session()
     assert (await offsets(client, version, -1)).offset == 0
     assert (await offsets(client, version, -3)).offset == -1
@@ -182,7 +182,7 @@ async def test_offsets_by_time(staged: Stage, version: int) -> None:
 
 async def test_the_largest_time_may_be_anywhere(staged: Stage) -> None:
     """In an earlier segment, or far in the future."""
-    await staged.broker.create_topic("t", format=Format.BATCH, overrides={"segment.bytes": "1024"})
+    await staged.broker.topics.create("t", format=Format.BATCH, overrides={"segment.bytes": "1024"})
     client = staged.session()
     for time_ms in (10, 3_000_000, 20, 3_000_000, 1_000_000, 30):
         await client.ask("produce", 9, **produce_fields("t", batch(b"x" * 900, b"y", timestamp_ms=NOW_MS + time_ms)))

@@ -72,7 +72,7 @@ async def commit(staged: Stage, group: str, offset: int, metadata: str = "", epo
 
 async def test_offsets_are_as_kafka_writes_them(staged: Stage) -> None:
     """Also deletions, which are null values: of an offset, and of a group."""
-    await staged.broker.create_topic("orders", format=Format.BATCH)
+    await staged.broker.topics.create("orders", format=Format.BATCH)
     await commit(staged, "billing", 4711, "half way", 0)
     await commit(staged, "r\u00fcck", -1)
     await staged.broker.groups.delete("billing")
@@ -86,7 +86,7 @@ async def test_offsets_are_as_kafka_writes_them(staged: Stage) -> None:
 
 async def test_many_offsets_are_read_in_pieces(staged: Stage) -> None:
     """Each once and in order, whatever the client's limit."""
-    await staged.broker.create_topic("orders", format=Format.BATCH)
+    await staged.broker.topics.create("orders", format=Format.BATCH)
     for number in range(2 * LINES_SIZE_MAX // 100):
         await commit(staged, "billing", number)
     for size_max in (1 << 20, 5000):

@@ -48,7 +48,7 @@ def id_of(name: str) -> UUID:
 
 @pytest.fixture
 async def topic(staged: Stage) -> str:
-    await staged.broker.create_topic("t", format=Format.BATCH, partition_count=3)
+    await staged.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     return "t"
 
 
@@ -65,7 +65,7 @@ def patched(data: bytes, position: int, replacement: bytes, *, sealed: bool = Tr
 async def test_kio_reads_every_version(staged: Stage, topic: str, version: int) -> None:
     """The hand-packed response has the same content in every version: offsets, codes, and reasons where possible."""
     client = staged.session()
-    name: Any = topic_id(staged.broker.topic(topic)) if version >= IDS_SINCE else topic
+    name: Any = topic_id(staged.broker.topics.get(topic)) if version >= IDS_SINCE else topic
     sent = produce_fields(name, batch(b"a", b"b"), batch(b"c"), b"", batch(b"d"))
     response = await client.ask("produce", version, **sent)
     (answered,) = response.responses
@@ -88,7 +88,7 @@ async def test_an_unknown_id_has_its_own_error(staged: Stage) -> None:
     response = await staged.session().ask("produce", 13, **produce_fields(UUID(int=7), batch(b"a")))
     assert response.responses[0].topic_id == UUID(int=7)
     assert response.responses[0].partition_responses[0].error_code.name == "unknown_topic_id"
-    assert [topic.name for topic in staged.broker.topics()] == ["__consumer_offsets"]
+    assert [topic.name for topic in staged.broker.topics] == ["__consumer_offsets"]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -201,7 +201,7 @@ async def test_a_first_message_makes_its_topic(staged: Stage) -> None:
     client = staged.session()
     ids = [client.send("produce", 9, **produce_fields("new", batch(value))) for value in (b"1", b"2", b"3")]
     await until(lambda: client.order() == ids)
-    assert staged.broker.topic("new").format is Format.BATCH
+    assert staged.broker.topics.get("new").format is Format.BATCH
     chunk = await staged.broker.read(TopicPartition("new", 0), 0, 1000)
     found = [next(iter(decode(chunk.data[start:], 100))) for start, _ in batches.headers(chunk.data)]
     assert [(each.offset, each.value) for each in found] == [(0, b"1"), (1, b"2"), (2, b"3")]
@@ -255,7 +255,7 @@ def test_large_records_are_not_copied(version: int, piece_size: int) -> None:
 
 async def test_log_append_time_is_the_brokers(staged: Stage) -> None:
     """With message.timestamp.type=LogAppendTime, records get the broker's time, which is also in the response."""
-    await staged.broker.create_topic("t", format=Format.BATCH, overrides={"message.timestamp.type": "LogAppendTime"})
+    await staged.broker.topics.create("t", format=Format.BATCH, overrides={"message.timestamp.type": "LogAppendTime"})
     client = staged.session()
     staged.clock.ms = NOW_MS + 5000
     response = await client.ask("produce", 9, **produce_fields("t", batch(b"x", timestamp_ms=1)))
@@ -281,7 +281,7 @@ async def test_times_far_from_the_brokers_are_refused(
     staged: Stage, overrides: dict[str, str], distance_ms: int, code: str
 ) -> None:
     """As in Kafka 4: an hour ahead is the most by default. Records without a time, which is -1, are always taken."""
-    await staged.broker.create_topic("t", format=Format.BATCH, overrides=overrides)
+    await staged.broker.topics.create("t", format=Format.BATCH, overrides=overrides)
     records = batch(b"x", timestamp_ms=NOW_MS + distance_ms)
     response = await staged.session().ask("produce", 9, **produce_fields("t", records))
     assert response.responses[0].partition_responses[0].error_code.name == code
@@ -301,7 +301,7 @@ async def test_an_idempotent_producer_is_stored_once(staged: Stage, topic: str) 
 
 async def test_an_idempotent_producer_is_stored_once_in_a_plain_topic(staged: Stage) -> None:
     """The same holds while the broker runs; a plain log cannot tell who wrote it, so the next one knows no producer."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     client = staged.session()
     for _ in range(2):
         response = await client.ask("produce", 9, **produce_fields("p", with_producer(batch(b"one"), 7, 0, 0)))
@@ -319,7 +319,7 @@ PLAIN_REFUSALS = {
 @pytest.mark.parametrize("name", PLAIN_REFUSALS)
 async def test_a_plain_topic_refuses_what_a_frame_cannot_hold(staged: Stage, name: str) -> None:
     """Keys, headers and null values are refused with a helpful reason."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     response = await staged.session().ask("produce", 9, **produce_fields("p", encode(PLAIN_REFUSALS[name])))
     (answered,) = response.responses[0].partition_responses
     assert answered.error_code.name == "invalid_record"
@@ -329,7 +329,7 @@ async def test_a_plain_topic_refuses_what_a_frame_cannot_hold(staged: Stage, nam
 @pytest.mark.parametrize("compression", list(Compression))
 async def test_a_plain_topic_stores_values(staged: Stage, compression: Compression) -> None:
     """Values in any compression become frames, and a Kafka consumer reads them back."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     client = staged.session()
     data = encode([Record(number, 0, None, value) for number, value in enumerate((b"hello", b"", b"w"))], compression)
     response = await client.ask("produce", 9, **produce_fields("p", data))
@@ -343,7 +343,7 @@ async def test_a_plain_topic_stores_values(staged: Stage, compression: Compressi
 
 async def test_a_plain_topic_reports_only_offsets_that_are_true(staged: Stage) -> None:
     """That of a single record. Clients count on from the first of several, so all of these are reported as unknown."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     client = staged.session()
 
     async def reported(*values: bytes) -> tuple[int, Any]:
@@ -361,7 +361,7 @@ async def test_a_plain_topic_reports_only_offsets_that_are_true(staged: Stage) -
 @pytest.mark.parametrize("compression", list(Compression))
 async def test_a_compacted_topic_needs_keys(staged: Stage, compression: Compression) -> None:
     """A batch in which any record lacks a key is refused; empty keys and null values are fine."""
-    await staged.broker.create_topic("c", format=Format.BATCH, overrides={"cleanup.policy": "compact"})
+    await staged.broker.topics.create("c", format=Format.BATCH, overrides={"cleanup.policy": "compact"})
     client = staged.session()
     records = [Record(0, 200, b"k", b"v" * 300), Record(1, 100, b"", None), Record(2, 100_000, b"k" * 200, b"")]
 
@@ -389,7 +389,7 @@ FAULTS: dict[str, tuple[Format, dict[str, str], list[Record], list[int]]] = {
 async def test_the_records_at_fault_are_named(staged: Stage, name: str, version: int) -> None:
     """Clients fail these with the reason and can send the others again; if none is named, it holds for all."""
     kind, overrides, records, expected = FAULTS[name]
-    await staged.broker.create_topic("f", format=kind, overrides=overrides)
+    await staged.broker.topics.create("f", format=kind, overrides=overrides)
     data = encode([replace(record, offset=number) for number, record in enumerate(records)])
     response = await staged.session().ask("produce", version, **produce_fields("f", data))
     (answered,) = response.responses[0].partition_responses
@@ -401,7 +401,7 @@ async def test_the_records_at_fault_are_named(staged: Stage, name: str, version:
 
 async def test_a_bomb_for_a_plain_topic_is_refused(staged: Stage) -> None:
     """A batch that would decompress to more than the topic allows is refused before that."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     for compression in list(Compression)[1:]:
         bomb = encode([Record(0, 0, None, b"\0" * (32 << 20))], compression)
         response = await staged.session().ask("produce", 9, **produce_fields("p", bomb))
@@ -411,7 +411,7 @@ async def test_a_bomb_for_a_plain_topic_is_refused(staged: Stage) -> None:
 
 async def test_a_bomb_cannot_claim_its_own_size(staged: Stage) -> None:
     """The number of records in a compressed batch is whatever its sender says."""
-    await staged.broker.create_topic("p", format=Format.PLAIN)
+    await staged.broker.topics.create("p", format=Format.PLAIN)
     bomb = batch_of(
         body=compress(Compression.ZSTD, bytes(32 << 20)), base_offset=0, last_offset_delta=2**31 - 2,
         record_count=2**31 - 1, base_timestamp_ms=0, max_timestamp_ms=0, attributes=Compression.ZSTD,
@@ -466,7 +466,7 @@ async def test_records_that_are_too_old_on_arrival_are_reported(
     staged: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
     """As in Kafka they are acknowledged and deleted at the next look, so the log names the topic, once an hour."""
-    await staged.broker.create_topic("old", format=Format.BATCH, overrides={"retention.ms": "7d"})
+    await staged.broker.topics.create("old", format=Format.BATCH, overrides={"retention.ms": "7d"})
     client = staged.session()
 
     async def put(age_ms: int) -> int:

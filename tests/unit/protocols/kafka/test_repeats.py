@@ -38,9 +38,9 @@ class Twins:
     async def create(self, format: Format) -> None:
         """Begin with two empty topics, perhaps in place of others with their names."""
         for name in ("t-1", "t-2"):
-            if name in {topic.name for topic in self.stage.broker.topics()}:
+            if name in {topic.name for topic in self.stage.broker.topics}:
                 await self.stage.broker.drop_topic(name)
-            await self.stage.broker.create_topic(name, format=format, partition_count=2)
+            await self.stage.broker.topics.create(name, format=format, partition_count=2)
 
     async def produce(self, partition: int, records: bytes | None, acks: int) -> None:
         """Send the same to both, and compare the answers and what is stored."""
@@ -55,7 +55,7 @@ class Twins:
         return [self.stage.broker.bounds(TopicPartition(name, index)) for index in range(2)]
 
     async def _answer(self, client: KafkaSession, name: str, partition: int, records: bytes | None, acks: int) -> str:
-        topic: Any = topic_id(self.stage.broker.topic(name)) if self.version >= 13 else name
+        topic: Any = topic_id(self.stage.broker.topics.get(name)) if self.version >= 13 else name
         fields = produce_fields(topic, records, acks=acks)
         fields["topic_data"][0]["partition_data"][0]["index"] = partition
         if acks:

@@ -313,7 +313,7 @@ async def test_a_topics_id_does_not_tell_its_name(client: AdminSession) -> None:
     """A client that may not describe a topic does not learn its name from its id; one that may is refused by name."""
     await client.make("secret")
     alice = client.as_user("alice")
-    wanted = {"name": None, "topic_id": topic_id(client.broker.topic("secret"))}
+    wanted = {"name": None, "topic_id": topic_id(client.broker.topics.get("secret"))}
     (found,) = (await alice.ask("metadata", **{**REQUESTS["metadata"], "topics": (wanted,)})).topics
     assert (found.error_code, found.name) == (ErrorCode.topic_authorization_failed, None)
     (refused,) = (await alice.ask("delete_topics", topics=(wanted,), timeout=SECOND)).responses
@@ -333,7 +333,7 @@ async def test_topics_are_made_by_who_may_make_them(client: AdminSession) -> Non
     assert found.error_code is ErrorCode.topic_authorization_failed
     response = await answered(alice, "produce")
     assert next(codes_in(response)) is ErrorCode.unknown_topic_or_partition
-    assert [topic.name for topic in client.broker.topics() if not topic.internal] == []
+    assert [topic.name for topic in client.broker.topics if not topic.internal] == []
     await client.allow("allow alice create topic:new")
     (found,) = (await alice.ask("metadata", **asked)).topics
     assert found.error_code is ErrorCode.none
@@ -380,7 +380,7 @@ async def test_a_pattern_tells_nothing_of_hidden_topics(client: AdminSession) ->
     }
     answer = await client.as_user("alice").ask("consumer_group_heartbeat", **fields)
     ids = [topic.topic_id for topic in answer.assignment.topic_partitions]
-    assert ids == [topic_id(client.broker.topic("orders"))]
+    assert ids == [topic_id(client.broker.topics.get("orders"))]
 
 
 async def test_a_waiting_fetch_gives_nothing_more_once_the_right_is_gone(client: AdminSession) -> None:

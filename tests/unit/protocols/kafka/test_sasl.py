@@ -93,7 +93,7 @@ async def test_before_a_login_there_is_apiversions_and_no_more(desk: Desk) -> No
     client.send("produce", 9, **produce_fields("t", b""))
     await until(lambda: client.lost or client.transport.is_closing())
     assert client.responses() == []
-    assert [topic.name for topic in desk.stage.broker.topics()] == ["__consumer_offsets"]
+    assert [topic.name for topic in desk.stage.broker.topics] == ["__consumer_offsets"]
     for api, version, fields in (
         ("metadata", 4, {"topics": (), "allow_auto_topic_creation": True}),
         ("list_groups", 4, {"states_filter": ()}),

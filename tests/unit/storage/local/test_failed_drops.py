@@ -60,27 +60,27 @@ def broker(tmp_path: Path) -> Broker:
 async def test_a_drop_that_could_not_delete_a_file_is_finished(broker: Broker) -> None:
     """The topic is gone at once, and can be created again as soon as its files are gone."""
     async with broker.start() as topics:
-        await topics.create("t", Format.PLAIN, 2, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN, partition_count=2)
         await broker.produce()
         broker.disk.fail("unlink", 1, errno.EIO, count=2, only="t.log")
         await topics.drop("t")
         assert list(topics) == []
         await broker.store.maintain()
         with pytest.raises(TopicExists):
-            await topics.create("t", Format.PLAIN, 1, {}, internal=False)
+            await topics.create("t", format=Format.PLAIN)
         await broker.store.maintain()
         assert "t.log" in broker.files()  # the next try comes later
         broker.bench.clock.ms += 2_000
         await broker.store.maintain()
         assert broker.files() == []
-        await topics.create("t", Format.PLAIN, 1, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN)
         await broker.produce()
 
 
 async def test_a_drop_that_a_start_cannot_finish_is_finished_later(broker: Broker) -> None:
     """The broker starts all the same."""
     async with broker.start() as topics:
-        await topics.create("t", Format.PLAIN, 1, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN)
         await broker.produce()
         await broker.meta.begin_drop("t")
     broker.disk.fail("unlink", 1, errno.EIO, only="t.log")
@@ -88,14 +88,14 @@ async def test_a_drop_that_a_start_cannot_finish_is_finished_later(broker: Broke
         assert list(topics) == []
         await broker.store.maintain()
         assert broker.files() == []
-        await topics.create("t", Format.PLAIN, 1, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN)
         await broker.produce()
 
 
 async def test_a_topic_that_sqlite_does_not_forget_is_forgotten_later(broker: Broker) -> None:
     """As when another program is writing to `meta.sqlite`."""
     async with broker.start() as topics:
-        await topics.create("t", Format.PLAIN, 1, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN)
         await broker.meta.begin_drop("t")
         broker.meta._database.execute("PRAGMA query_only = 1")
         await broker.meta.finish_drop("t")
@@ -110,11 +110,11 @@ async def test_a_topic_of_which_only_some_files_could_be_created(broker: Broker)
         broker.disk.fail("create", 1, errno.ENOSPC, only="t@1.log")
         broker.disk.fail("unlink", 1, errno.EIO, only="t.log")
         with pytest.raises(DiskFull):
-            await topics.create("t", Format.PLAIN, 2, {}, internal=False)
+            await topics.create("t", format=Format.PLAIN, partition_count=2)
         assert "t.log" in broker.files()
         await broker.store.maintain()
         assert broker.files() == []
-        await topics.create("t", Format.PLAIN, 2, {}, internal=False)
+        await topics.create("t", format=Format.PLAIN, partition_count=2)
         await broker.produce()
     async with broker.start() as topics:
         assert [topic.name for topic in topics] == ["t"]

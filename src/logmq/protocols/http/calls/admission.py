@@ -64,7 +64,7 @@ async def _look_for(topic: str, broker: Broker) -> None:
     """Learn of a topic that another broker may have created a moment ago. If there is none, the handler reports it."""
     if not broker.alone:
         with suppress(LogMQError):
-            await broker.find_topic(topic)
+            await broker.topics.find(topic)
 
 
 def _check_encoding(request: Request) -> None:

@@ -142,9 +142,9 @@ async def describe_broker(request: Request) -> Response:
     context = context_of(request)
     broker, config = context.broker, context.config
     access = access_of(request)
-    topics = access.visible_of(broker.topics(), lambda topic: topic.name)
-    held, readiness = broker.store_statistics(), broker.health.look()
-    found = broker.recovery
+    topics = access.visible_of(broker.topics, lambda topic: topic.name)
+    held, readiness = broker.store.store_statistics(), broker.health.look()
+    found = broker.store.recovery
     return answer_json(
         BrokerAnswer(
             version=__version__,
@@ -190,7 +190,7 @@ async def show_statistics(request: Request) -> Response:
     """Return the counters since the start."""
     context = context_of(request)
     broker = context.broker
-    done, held, protocols = broker.metrics.storage, broker.store_statistics(), broker.metrics.protocols()
+    done, held, protocols = broker.metrics.storage, broker.store.store_statistics(), broker.metrics.protocols()
     return answer_json(
         StatisticsAnswer(
             time_ms=context.clock.now_ms(),

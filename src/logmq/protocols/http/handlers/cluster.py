@@ -82,7 +82,7 @@ class ClusterAnswer(msgspec.Struct, frozen=True):
 async def describe_cluster(request: Request) -> Response:
     """Describe the current state of the cluster, according to etcd, and this broker's statistics."""
     broker = context_of(request).broker
-    overview, held = await broker.cluster_overview(), broker.store_statistics()
+    overview, held = await broker.store.overview(), broker.store.store_statistics()
     if overview is None or held.cluster is None:
         raise NotFound("this broker keeps its records in local files and is in no cluster")
     done = held.cluster.metrics

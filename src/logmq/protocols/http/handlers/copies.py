@@ -66,7 +66,7 @@ class CopyProgress(msgspec.Struct, frozen=True):
 async def copy_topic(request: Request) -> Response:
     """Copy a topic's records with keys, headers, times and their order. Durability: once `end` is reported."""
     wanted, context, session = await json_of(request, _NEW_COPY), context_of(request), session_of(request)
-    source = context.broker.topic(request.path_params["topic"])
+    source = context.broker.topics.get(request.path_params["topic"])
     about(request, f"{source.name} to {wanted.to}")
     _check_rights(session, source, wanted)
     if len(context.copies) >= HTTP_COPIES_MAX:
@@ -121,7 +121,7 @@ async def _existing(context: Context, source: Topic, wanted: NewCopy) -> Topic:
     if wanted.to == source.name:
         raise InvalidInput("this is the topic itself", "to")
     try:
-        await context.broker.find_topic(wanted.to)
+        await context.broker.topics.find(wanted.to)
     except UnknownTopic as error:
         raise Fault(error, "to") from None
     return context.broker.check_producible(TopicPartition(wanted.to, 0), keyed=True)
@@ -133,7 +133,7 @@ async def _created(context: Context, source: Topic, wanted: NewCopy) -> Topic:
     chosen = {name: setting_text(value) for name, value in wanted.settings.items() if value is not None}
     kept = {name: text for name, text in own.items() if name not in wanted.settings}
     try:
-        return await context.broker.create_topic(
+        return await context.broker.topics.create(
             wanted.to,
             format=wanted.format or source.format,
             partition_count=wanted.partitions or source.partition_count,

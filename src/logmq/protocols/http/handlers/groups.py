@@ -256,8 +256,8 @@ async def set_offsets(request: Request) -> Response:
         if partition in offsets:
             raise InvalidInput(f"{partition} is there twice", f"offsets[{index}]")
         access_of(request).require(Operation.READ, ResourceType.TOPIC, each.topic)
-        await context.broker.find_topic(each.topic)
-        context.broker.check_partition(partition)
+        await context.broker.topics.find(each.topic)
+        context.broker.topics.check_partition(partition)
         offsets[partition] = each.offset
     await context.broker.commit_offsets(name, offsets)
     committed = await _committed(context, name)
@@ -271,7 +271,7 @@ async def reset_offsets(request: Request) -> Response:
     access_of(request).require(Operation.READ, ResourceType.TOPIC, wanted.topic)
     group = await context.broker.group_admin.report(name)
     _check_idle(group.overview)
-    topic = await context.broker.find_topic(wanted.topic)
+    topic = await context.broker.topics.find(wanted.topic)
     partitions = topic.partitions() if wanted.partition is None else [TopicPartition(topic.name, wanted.partition)]
     targets = {
         each: await _target(context, each, str(wanted.to)) async for each in in_turns(partitions, _TURN_OFFSET_COUNT)
@@ -287,7 +287,7 @@ async def reset_offsets(request: Request) -> Response:
 
 async def _target(context: Context, partition: TopicPartition, text: str) -> int:
     """The requested offset, or the nearest one from which the partition can be read."""
-    context.broker.check_partition(partition)
+    context.broker.topics.check_partition(partition)
     try:
         offset = await resolve_offset(context, partition, text)
     except InvalidInput as error:
@@ -304,13 +304,13 @@ async def forget_offsets(request: Request) -> Response:
     partitions = [
         each for each in group.offsets if each.topic == query.topic and query.partition in {None, each.index}
     ]  # fmt: skip
-    await context.broker.forget_offsets(name, partitions)
+    await context.broker.group_admin.forget_offsets(name, partitions)
     return Response(status_code=204)
 
 
 async def drop_group(request: Request) -> Response:
     """Delete a group without members and its committed offsets. Durability: as `set_offsets`."""
-    await context_of(request).broker.forget_group(request.path_params["group"])
+    await context_of(request).broker.group_admin.delete(request.path_params["group"])
     return Response(status_code=204)
 
 
@@ -387,7 +387,7 @@ def _offset(
 ) -> OffsetAnswer | None:
     """None if there is no such partition: it was just dropped, or a client made it up."""
     try:
-        topic, bounds = context.broker.check_partition(partition), context.broker.records.bounds(partition)
+        topic, bounds = context.broker.topics.check_partition(partition), context.broker.records.bounds(partition)
     except LogMQError:
         return None
     return OffsetAnswer(

@@ -32,7 +32,7 @@ class KeyQuery(DecodingQuery, frozen=True):
 async def newest_record(request: Request) -> Response:
     """Return the newest record of a key. Its value is null if the key was deleted."""
     query, context, key = query_of(request, KeyQuery), context_of(request), request.path_params["key"]
-    topic, view = context.broker.topic(request.path_params["topic"]), query.view(query.values)
+    topic, view = context.broker.topics.get(request.path_params["topic"]), query.view(query.values)
     if topic.format is Format.PLAIN:
         raise ValuesOnly(topic.name, "keys", "key")
     found = await find_newest(context, topic, key.encode(), query.partition)

@@ -215,7 +215,7 @@ async def read_records(request: Request) -> Response:
     query, context = query_of(request, ReadQuery), context_of(request)
     kind, view = wanted_type(request, (JSON, NDJSON, BYTES)), query.view(query.values)
     partition = TopicPartition(request.path_params["topic"], query.partition)
-    topic = context.broker.check_partition(partition)
+    topic = context.broker.topics.check_partition(partition)
     offset = await resolve_offset(context, partition, query.offset)
     count = 1 if kind == BYTES else query.count
     found = await find_records(context, partition, offset, count, query.bytes_max)
@@ -267,7 +267,7 @@ async def download_record(request: Request) -> Response:
     """Download the value of the record at an offset, to be saved as a file."""
     query, context = query_of(request, DownloadQuery), context_of(request)
     partition = TopicPartition(request.path_params["topic"], query.partition)
-    context.broker.check_partition(partition)
+    context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
     try:
         found = await find_records(context, partition, offset, 1, 1)

@@ -79,7 +79,7 @@ async def search_records(request: Request) -> Response:
     fields = query.fields.split(",")
     if not set(fields) <= set(FIELDS):
         raise InvalidInput(f"use one or more of {', '.join(FIELDS)} with commas between", "in")
-    topic = context.broker.topic(request.path_params["topic"])
+    topic = context.broker.topics.get(request.path_params["topic"])
     partitions = topic.partitions() if query.partition is None else [TopicPartition(topic.name, query.partition)]
     starts = [await resolve_offset(context, partition, query.offset) for partition in partitions]
     if context.searches.locked():
@@ -151,7 +151,7 @@ class Search:
                 progress.offset = max(error.log_start_offset, progress.offset + 1)
                 continue
             self._matches_left -= len(found.matches)
-            topic = self._context.broker.topic(partition.topic)
+            topic = self._context.broker.topics.get(partition.topic)
             for match in await answers_of(self._context, topic, partition.index, found.matches, self._view):
                 yield _event("match", match)
             if (now_s := self._context.clock.monotonic()) - self._told_s >= _PROGRESS_INTERVAL_S:
@@ -162,7 +162,7 @@ class Search:
         """Scan the next slice. Raises: LogMQError."""
         progress = self._progress
         self._access.require(Operation.READ, ResourceType.TOPIC, partition.topic)  # it may have been revoked meanwhile
-        topic = self._context.broker.check_partition(partition)
+        topic = self._context.broker.topics.check_partition(partition)
         chunk = await read(self._context, partition, progress.offset, HTTP_SEARCH_SLICE_SIZE)
         what = (topic, chunk, progress.offset, progress.end_offset, self._text, self._matches_left)
         if self._view.decodes:

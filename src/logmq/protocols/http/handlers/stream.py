@@ -71,7 +71,7 @@ async def _open(connection: HTTPConnection, query: StreamQuery, format: EventFor
     """Check the request and find its start. Raises: LogMQError."""
     context, hub = context_of(connection), hub_of(connection)
     access_of(connection).require(Operation.READ, ResourceType.TOPIC, connection.path_params["topic"])
-    topic = await context.broker.find_topic(connection.path_params["topic"])
+    topic = await context.broker.topics.find(connection.path_params["topic"])
     wanted = Wanted(topic, query.partition, query.view(query.values), query.rate_max, format)
     await context.broker.refresh_bounds(followed(topic, query.partition))
     last_id = connection.headers.get("last-event-id") or query.after

@@ -119,7 +119,7 @@ async def list_topics(request: Request) -> Response:
     wanted = query.search.lower()
     found = [
         topic
-        for topic in access_of(request).visible_of(context.broker.topics(), lambda topic: topic.name)
+        for topic in access_of(request).visible_of(context.broker.topics, lambda topic: topic.name)
         if wanted in topic.name.lower() and (query.internal or not topic.internal)
     ]
     rest = [topic for topic in found if topic.name > query.after] if query.after else found
@@ -136,7 +136,7 @@ async def create_topic(request: Request) -> Response:
     wanted, context = await json_of(request, _NEW_TOPIC), context_of(request)
     about(request, wanted.name)
     access_of(request).require_create(wanted.name)
-    topic = await context.broker.create_topic(
+    topic = await context.broker.topics.create(
         wanted.name,
         format=wanted.format,
         partition_count=wanted.partitions,
@@ -148,14 +148,14 @@ async def create_topic(request: Request) -> Response:
 async def describe_topic(request: Request) -> Response:
     """Describe a topic with its partitions and settings."""
     context = context_of(request)
-    return answer_json(await _describe(request, context.broker.topic(request.path_params["topic"])))
+    return answer_json(await _describe(request, context.broker.topics.get(request.path_params["topic"])))
 
 
 async def alter_topic(request: Request) -> Response:
     """Add partitions and change settings. Durability: as `create_topic`."""
     _check_change(request, change := await json_of(request, _TOPIC_CHANGE))
     context = context_of(request)
-    topic = await context.broker.alter_topic(
+    topic = await context.broker.topics.alter(
         request.path_params["topic"],
         partition_count=change.partitions,
         overrides={name: setting_text(value) for name, value in change.settings.items()},
@@ -181,7 +181,7 @@ async def drop_topic(request: Request) -> Response:
 async def empty_topic(request: Request) -> Response:
     """Delete the records that a topic has now. Groups continue with those that come later."""
     broker = context_of(request).broker
-    partitions = broker.topic(request.path_params["topic"]).partitions()
+    partitions = broker.topics.get(request.path_params["topic"]).partitions()
     await broker.refresh_bounds(partitions)
     for partition in partitions:
         await broker.trim(partition, broker.records.bounds(partition).last_stable_offset)

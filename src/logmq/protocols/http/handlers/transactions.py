@@ -79,7 +79,7 @@ async def run_transaction(request: Request) -> Response:
         topic: await _prepared(request, context, topic, numbers, wanted.records) for topic, numbers in by_topic.items()
     }
     await wait_for_room(context)
-    stored = iter(await context.broker.store_unit([one.append for each in prepared.values() for one in each], offsets))
+    stored = iter(await context.broker.units.store([one.append for each in prepared.values() for one in each], offsets))
     places: dict[int, TopicPlaced] = {}
     for topic, numbers in by_topic.items():
         found = places_of([(one, next(stored)) for one in prepared[topic]])
@@ -112,8 +112,8 @@ async def _offsets(
             raise InvalidInput(f"{partition} is there twice for {each.group}", f"offsets[{index}]")
         access.require(Operation.READ, ResourceType.GROUP, each.group)
         access.require(Operation.READ, ResourceType.TOPIC, each.topic)
-        await context.broker.find_topic(each.topic)
-        context.broker.check_partition(partition)
+        await context.broker.topics.find(each.topic)
+        context.broker.topics.check_partition(partition)
         of_group[partition] = CommittedOffset(each.offset, now_ms)
     return offsets
 

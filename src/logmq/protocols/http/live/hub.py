@@ -77,7 +77,7 @@ class Hub:
 
     def ends(self, wanted: Wanted) -> Positions:
         """Where the partitions end now. Raises: UnknownTopic, UnknownPartition."""
-        topic = self._broker.topic(wanted.topic.name)
+        topic = self._broker.topics.get(wanted.topic.name)
         chosen = topic.partitions() if wanted.partition is None else [TopicPartition(topic.name, wanted.partition)]
         ends = {partition.index: self._broker.records.bounds(partition).last_stable_offset for partition in chosen}
         return Positions(ends, follows_all=wanted.partition is None)

@@ -50,7 +50,7 @@ class Reader:
 
         Raises: UnknownTopic: the topic was dropped, even if another of its name is there by now.
         """
-        topic = self._broker.topic(self._topic.name)
+        topic = self._broker.topics.get(self._topic.name)
         if topic is self._topic:
             return
         if topic.log_ids[0] != self._topic.log_ids[0]:

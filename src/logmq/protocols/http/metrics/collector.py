@@ -39,7 +39,7 @@ class BrokerCollector:
 
     def _about(self) -> Iterator[Metric]:
         broker = self._broker
-        topics = broker.topics()
+        topics = list(broker.topics)
         info = (__version__, broker.cluster_id, str(self._config.sync))
         yield _gauges("logmq_info", [(info, 1)])
         yield _gauge("logmq_start_time_seconds", broker.started_ms / 1000)
@@ -95,7 +95,7 @@ class BrokerCollector:
         yield _counter("logmq_audit_summarised_total", audit.summarised)
 
     def _storage(self) -> Iterator[Metric]:
-        done, held = self._broker.metrics.storage, self._broker.store_statistics()
+        done, held = self._broker.metrics.storage, self._broker.store.store_statistics()
         yield _counter("logmq_appends_total", done.appends)
         yield _counter("logmq_appended_records_total", done.records)
         paths = [(("journal",), done.inline_bytes), (("span",), done.span_bytes)]
@@ -116,7 +116,7 @@ class BrokerCollector:
         yield _gauge("logmq_disk_bytes", held.disk_size)
 
     def _cluster(self) -> Iterator[Metric]:
-        cluster = self._broker.store_statistics().cluster or _NO_CLUSTER
+        cluster = self._broker.store.store_statistics().cluster or _NO_CLUSTER
         done = cluster.metrics
         yield _gauge("logmq_cluster_lanes_led", cluster.lanes_led)
         yield _counter("logmq_cluster_lanes_begun_total", done.lanes_begun)
@@ -138,7 +138,7 @@ class BrokerCollector:
         yield _counter("logmq_cluster_transaction_retries_total", cluster.transaction_retries)
 
     def _recovery(self) -> Iterator[Metric]:
-        found = self._broker.recovery
+        found = self._broker.store.recovery
         yield _gauge("logmq_recovery_seconds", found.seconds)
         yield _gauge("logmq_recovery_replayed_commits", found.replayed_commits)
         yield _gauge("logmq_recovery_undone_commits", found.undone_commits)

@@ -55,7 +55,7 @@ async def partition_series(broker: Broker) -> str:
     """The metrics of partitions."""
     lines = Lines(*_PARTITION_FAMILIES, "kafka_topic_partition_leader", *_SAME_FOR_ALL, "kafka_topic_partitions")
     left = _SLICE_COUNT
-    for topic in broker.topics():
+    for topic in broker.topics:
         lines.of("kafka_topic_partitions").append(
             f'kafka_topic_partitions{{topic="{topic.name}"}} {topic.partition_count}\n'
         )

@@ -34,7 +34,7 @@ async def find_newest(
 
 
 async def _newest(context: Context, partition: TopicPartition, key: bytes) -> Record | None:
-    context.broker.check_partition(partition)
+    context.broker.topics.check_partition(partition)
     await context.broker.refresh_bounds([partition])
     bounds = context.broker.records.bounds(partition)
     end, step = bounds.last_stable_offset, _FIRST_STEP

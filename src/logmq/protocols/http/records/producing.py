@@ -114,7 +114,7 @@ async def topic_for(context: Context, session: Session, name: str) -> Topic:
     if access.limited:
         access.require(Operation.WRITE, ResourceType.TOPIC, name)
         try:
-            return context.broker.topic(name)
+            return context.broker.topics.get(name)
         except UnknownTopic:
             access.require_create(name)
     return await ensure_topic(context.broker, context.security.audit, session, name, Format.BATCH)

@@ -44,7 +44,7 @@ async def find_records(
 
     At least one, if there is one. Raises: OffsetOutOfRange, Damaged, UnreadableBatch, UnknownTopic, UnknownPartition.
     """
-    topic = context.broker.check_partition(partition)
+    topic = context.broker.topics.check_partition(partition)
     found: list[Record] = []
     size = 0
     while True:
@@ -120,7 +120,7 @@ async def _last(context: Context, partition: TopicPartition, count: int) -> int:
     """
     bounds = context.broker.records.bounds(partition)
     start, end = bounds.log_start_offset, bounds.visible_end
-    topic = context.broker.topic(partition.topic)
+    topic = context.broker.topics.get(partition.topic)
     if count == 0:
         return end
     step = _FIRST_STEP_SIZE if topic.format is Format.PLAIN else count

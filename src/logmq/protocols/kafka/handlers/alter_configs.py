@@ -66,14 +66,14 @@ async def alter_all(request: Any, context: Context, alteration: Alteration) -> F
 
 
 async def _alter_topic(resource: Any, validate_only: bool, context: Context, alteration: Alteration) -> None:
-    topic = context.broker.topic(resource.resource_name)
+    topic = context.broker.topics.get(resource.resource_name)
     if topic.internal:
         raise InternalTopic(topic.name)
     changes = alteration.of_topic(resource, topic, context)
     parse_overrides({name: value for name, value in changes.items() if value is not None})
     if not validate_only and changes:
         texts = {name: DEFAULT if value is None else value for name, value in changes.items()}
-        await context.broker.alter_topic(topic.name, overrides=texts)
+        await context.broker.topics.alter(topic.name, overrides=texts)
 
 
 async def _alter_group(resource: Any, validate_only: bool, context: Context, alteration: Alteration) -> None:

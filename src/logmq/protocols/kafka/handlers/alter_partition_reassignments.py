@@ -39,7 +39,7 @@ async def handle(request: Any, context: Context) -> Fields:
 
 def _one(partition: TopicPartition, replicas: tuple[int, ...] | None, context: Context) -> Fields:
     try:
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
         _check(partition, replicas, context)
     except (LogMQError, ApiError) as error:
         return {"partition_index": partition.index, **failure(error)}

@@ -36,7 +36,7 @@ def _code(partition: TopicPartition, is_ours: bool, context: Context) -> ErrorCo
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
         if not is_ours:
             return ErrorCode.log_dir_not_found
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
         context.broker.check_leader(partition)
     except LogMQError as error:
         code = code_of(error)

@@ -34,7 +34,7 @@ async def _one(wanted: Any, twice: bool, validate_only: bool, context: Context) 
         context.access.require(Operation.ALTER, ResourceType.TOPIC, wanted.name)
         _check(wanted, context)
         if not validate_only:
-            await context.broker.alter_topic(wanted.name, partition_count=wanted.count)
+            await context.broker.topics.alter(wanted.name, partition_count=wanted.count)
     except (LogMQError, ApiError) as error:
         return {"name": wanted.name, **failure(error)}
     return {"name": wanted.name, **SUCCESS}
@@ -45,7 +45,7 @@ def _check(wanted: Any, context: Context) -> None:
 
     Raises: UnknownTopic, InvalidTopicName, InternalTopic, InvalidPartitionCount, ApiError.
     """
-    topic = context.broker.topic(wanted.name)
+    topic = context.broker.topics.get(wanted.name)
     if topic.internal:
         raise InternalTopic(topic.name)
     before = topic.partition_count

@@ -45,10 +45,10 @@ async def _one(wanted: Any, twice: set[str], validate_only: bool, context: Conte
         overrides = _overrides(wanted)
         partition_count = _partition_count(wanted, context)
         if validate_only:
-            count = context.broker.check_new_topic(wanted.name, partition_count=partition_count, overrides=overrides)
+            count, _ = context.broker.topics.check_new(wanted.name, partition_count, overrides)
             made_id, described = NO_ID, configs.describe_new_topic(parse_overrides(overrides), context.config)
         else:
-            topic = await context.broker.create_topic(
+            topic = await context.broker.topics.create(
                 wanted.name, format=Format.BATCH, partition_count=partition_count, overrides=overrides
             )
             made_id, count = topic_id(topic), topic.partition_count

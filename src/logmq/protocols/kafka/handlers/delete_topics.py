@@ -36,7 +36,7 @@ async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context)
         if name is None:
             name = _named(wanted_id, context)
         context.access.require(Operation.DELETE, ResourceType.TOPIC, name)
-        topic = context.broker.topic(name)
+        topic = context.broker.topics.get(name)
         await context.broker.drop_topic(name)
     except (LogMQError, ApiError) as error:
         if isinstance(error, TopicNotAuthorized) and wanted_id != NO_ID:

@@ -43,7 +43,7 @@ def _describe(resource: Any, detail: Detail, context: Context) -> list[Fields]:
     names = resource.configuration_keys or None
     if resource.resource_type == Resource.TOPIC:
         context.access.require(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, resource.resource_name)
-        return configs.describe_topic(context.broker.topic(resource.resource_name), context.config, names, detail)
+        return configs.describe_topic(context.broker.topics.get(resource.resource_name), context.config, names, detail)
     if resource.resource_type == Resource.BROKER:
         context.access.require(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER)
         check_broker(resource.resource_name, context)

@@ -50,7 +50,7 @@ def _room(directory: str) -> tuple[int, int]:
 
 def _asked_for(request: Any, context: Context) -> Iterable[TopicPartition]:
     if request.topics is None:
-        return (partition for topic in context.broker.topics() for partition in topic.partitions())
+        return (partition for topic in context.broker.topics for partition in topic.partitions())
     return _each_once(TopicPartition(topic.topic, index) for topic in request.topics for index in topic.partitions)
 
 

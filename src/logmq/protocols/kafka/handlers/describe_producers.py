@@ -37,7 +37,7 @@ async def _one(partition: TopicPartition, seen: set[TopicPartition], context: Co
             raise ApiError(ErrorCode.invalid_request, "Each partition must appear at most once.")
         seen.add(partition)
         context.access.require(Operation.READ, ResourceType.TOPIC, partition.topic)
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
         context.broker.check_leader(partition)
         producers = await context.broker.records.producers(partition)
     except (LogMQError, ApiError) as error:

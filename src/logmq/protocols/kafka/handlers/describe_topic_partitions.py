@@ -32,14 +32,14 @@ async def handle(request: Any, context: Context) -> Fields:
     room = max(1, min(request.response_partition_limit, DESCRIBED_PARTITIONS_MAX))
     # A dictionary keeps their order: most clients have sorted them, and then sorting them again takes no time.
     names = {wanted.name: None async for wanted in in_turns(request.topics, _TURN_NAME_COUNT)}
-    names = names or dict.fromkeys(context.access.visible(topic.name for topic in context.broker.topics()))
+    names = names or dict.fromkeys(context.access.visible(topic.name for topic in context.broker.topics))
     described: list[Fields] = []
     async for name in in_turns(sorted([name for name in names if name >= first_topic])):
         if not room:
             return _response(described, {"topic_name": name, "partition_index": 0})
         try:
             context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
-            topic = context.broker.topic(name)
+            topic = context.broker.topics.get(name)
         except LogMQError as error:
             described.append(_failed(name, code_of(error)))
             continue

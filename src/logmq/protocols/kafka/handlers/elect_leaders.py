@@ -35,7 +35,7 @@ async def handle(request: Any, context: Context) -> Fields:
 
 def _result(partition: TopicPartition, context: Context) -> Fields:
     try:
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
     except LogMQError as error:
         return failure(error)
     return failure(ApiError(ErrorCode.election_not_needed, "Leader election not needed for topic partition."))

@@ -206,7 +206,7 @@ async def _read(wanted: Wanted, size_max: int, at_least_one: bool, committed_onl
             return Fetched(b"", bounds, ErrorCode.none)
         if size_max <= 0 and not at_least_one:
             return Fetched(b"", bounds, ErrorCode.none, more=True)
-        is_plain = broker.topic(wanted.partition.topic).format is _PLAIN
+        is_plain = broker.topics.get(wanted.partition.topic).format is _PLAIN
         encode: Encode = encode_payloads
         if wanted.partition.topic == OFFSETS_TOPIC:
             size_max, encode = min(size_max, LINES_SIZE_MAX), encode_lines

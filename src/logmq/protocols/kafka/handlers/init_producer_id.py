@@ -28,7 +28,7 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         _check(request.transactional_id, context)
         if request.transactional_id is None:
-            producer = Identity(await context.broker.new_producer_id(), 0)
+            producer = Identity(await context.broker.producer_ids.next(), 0)
         else:
             producer = await _begin(request, context)
     except LogMQError as error:

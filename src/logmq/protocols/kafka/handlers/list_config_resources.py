@@ -40,7 +40,7 @@ async def handle(request: Any, context: Context) -> Fields:
 
 def _names(kind: int, context: Context) -> Iterable[str]:
     if kind == Resource.TOPIC:
-        return (topic.name for topic in context.broker.topics())
+        return (topic.name for topic in context.broker.topics)
     if kind == Resource.BROKER:
         return (str(node.node_id) for node in context.nodes)
     if kind == Resource.GROUP:

@@ -67,7 +67,7 @@ def handle_frame(frame: Frame, context: Context) -> Answer:
 async def _answer(frame: Frame, context: Context) -> bytes:
     request = await read(frame)
     if request.topics is None or (not request.topics and frame.version == 0):
-        topics = [_described(topic) for topic in context.access.visible_of(context.broker.topics(), attrgetter("name"))]
+        topics = [_described(topic) for topic in context.access.visible_of(context.broker.topics, attrgetter("name"))]
     else:
         topics = await _Inquiry(request, context).answer()
     return respond(frame, await _pack(frame.version, topics, request, context))
@@ -90,7 +90,7 @@ class _Inquiry:
         """Describe each of them."""
         if not self._broker.alone and not all(map(self._is_known, self._wanted)):
             with suppress(LogMQError):  # topics that are still unknown are answered as such
-                await self._broker.refresh_topics()
+                await self._broker.topics.refresh()
             self._names = TopicNames(self._broker)
         topics = []
         for number, (name, wanted_id) in enumerate(self._wanted):
@@ -115,7 +115,7 @@ class _Inquiry:
                 return Described(ErrorCode.topic_authorization_failed, None, wanted_id, False, 0)
         try:
             self._access.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
-            return _described(self._broker.topic(name))
+            return _described(self._broker.topics.get(name))
         except UnknownTopic as error:
             return await self._create(name) if self._may_create else _failed(name, code_of(error))
         except LogMQError as error:

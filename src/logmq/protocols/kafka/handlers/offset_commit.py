@@ -67,7 +67,7 @@ def _take(
         return ErrorCode.offset_metadata_too_large
     try:
         context.access.require(Operation.READ, ResourceType.TOPIC, topic)
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
     except LogMQError as error:
         return group_code(error)
     leader_epoch = getattr(one, "committed_leader_epoch", NO_LEADER_EPOCH)

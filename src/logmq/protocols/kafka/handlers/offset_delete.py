@@ -53,7 +53,7 @@ async def handle(request: Any, context: Context) -> Fields:
 def _check(partition: TopicPartition, context: Context) -> ErrorCode:
     try:
         context.access.require(Operation.READ, ResourceType.TOPIC, partition.topic)
-        context.broker.check_partition(partition)
+        context.broker.topics.check_partition(partition)
     except LogMQError as error:
         return group_code(error)
     return ErrorCode.none

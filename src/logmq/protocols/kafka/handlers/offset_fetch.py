@@ -81,7 +81,7 @@ async def _of_group(wanted: Any, context: Context, names: TopicNames, turns: Tur
 
 def _id_of(name: str, context: Context) -> UUID | None:
     try:
-        return topic_id(context.broker.topic(name))
+        return topic_id(context.broker.topics.get(name))
     except LogMQError:  # it was dropped a moment ago
         return None
 
@@ -104,7 +104,7 @@ async def _correct(group: str, context: Context, turns: Turns) -> None:
     broker = context.broker
     async for partition, committed in turns.over(list(broker.groups.offsets_of(group).items())):
         with suppress(LogMQError):  # it is answered as it is
-            if broker.check_partition(partition).format is Format.PLAIN:
+            if broker.topics.check_partition(partition).format is Format.PLAIN:
                 offset = await continuation(broker, partition, committed.offset)
                 if offset != committed.offset:
                     broker.groups.correct_offset(group, partition, committed, offset)

@@ -81,12 +81,12 @@ class _SamePartition:
         self._partition = TopicPartition(self._topic.name, self._topic.partitions[0].partition)
         self._before, self._after = around_stored(frame, context, self._topic)
         self._context = context
-        self._topics_version = context.broker.topics_version
+        self._topics_version = context.broker.topics.version
 
     def append(self, frame: Frame, records: Octets) -> _Appending | None:
         """The response once these are stored; None if the request has to be looked at as a whole."""
         context = self._context
-        if context.broker.topics_version != self._topics_version:
+        if context.broker.topics.version != self._topics_version:
             context.repeats.append = None  # the topic may have another id by now
             return None
         if context.session.rates.produce is not None or not context.session.admitted:
@@ -113,7 +113,7 @@ def _named(topic: TopicData, names: TopicNames) -> TopicData:
 def _is_missing(name: str, context: Context) -> bool:
     """Whether the topic should be created, or another broker may know it. Other errors are reported by partition."""
     try:
-        context.broker.topic(name)
+        context.broker.topics.get(name)
     except UnknownTopic:
         access = context.access
         if not access.may(Operation.WRITE, ResourceType.TOPIC, name):
@@ -181,7 +181,7 @@ async def _create(missing: list[str], context: Context) -> None:
 async def _make(name: str, context: Context) -> None:
     """Create a topic if the client has the right, or find one that another broker has just created."""
     if not context.access.may_create(name):
-        await context.broker.find_topic(name)
+        await context.broker.topics.find(name)
         return
     await ensure_topic(context.broker, context.security.audit, context.session, name, Format.BATCH)
 
@@ -259,7 +259,7 @@ def _outcome(
     try:
         prepared = _prepare(TopicPartition(name, data.partition), data.records, context, transactional=transactional)
     except RECORD_ERRORS as refused:
-        faults = records_at_fault(context.broker.topic(name), data.records, refused, context.clock.now_ms())
+        faults = records_at_fault(context.broker.topics.get(name), data.records, refused, context.clock.now_ms())
         return Outcome(data.partition, -1, NO_APPEND_TIME, refused, faults=faults)
     except LogMQError as refused:
         return Outcome(data.partition, -1, NO_APPEND_TIME, refused)

@@ -180,7 +180,7 @@ class Broker:
         """Whether appends to all of these can be atomic."""
         return self._routed is None or self._routed.has_one_leader(partitions)
 
-    # -- topics ------------------------------------------------------------------------------------------------------
+    # -- internal tables ----------------------------------------------------------------------------------------------
 
     async def ask_table_leader(self, name: str, there: Callable[[Node], Awaitable[T]], *, once: bool) -> T | None:
         """Send a request to the broker that leads an internal table, created if missing.
@@ -213,6 +213,8 @@ class Broker:
                 callback()
 
         self._own_store.on_led(on_led)
+
+    # -- topics -------------------------------------------------------------------------------------------------------
 
     async def drop_topic(self, name: str) -> None:
         """Delete a topic, its records and the offsets committed for it. Raises: as `Topics.drop`."""

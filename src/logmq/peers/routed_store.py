@@ -1,4 +1,4 @@
-"""`LogStore` over all brokers of a cluster: uses this broker's store where it leads, and asks other leaders otherwise.
+"""`Records` over all brokers of a cluster: uses this broker's store where it leads, and asks other leaders otherwise.
 
 So callers need not know where a partition is. `bounds` and `statistics` cannot wait: for a partition that is led
 elsewhere they return the last known values. Every answer of a leader updates these, and `look` asks for them.
@@ -35,18 +35,13 @@ from logmq.storage.engine import (
     Aborted,
     ActiveProducer,
     Append,
-    Appended,
     Appending,
     Chunk,
-    Led,
-    LogSpec,
     LogStore,
     Membership,
     Node,
-    ProducerBatch,
 )
-from logmq.storage.overview import Overview
-from logmq.storage.statistics import LogStatistics, StoreStatistics
+from logmq.storage.statistics import LogStatistics
 
 
 class RoutedStore:
@@ -55,8 +50,6 @@ class RoutedStore:
     def __init__(
         self, store: LogStore, membership: Membership, routes: Routes, peers: Asking, queue_size_max: int
     ) -> None:
-        self.metrics = store.metrics
-        self.recovery = store.recovery
         self._store = store
         self._membership = membership
         self._peers = peers
@@ -95,22 +88,9 @@ class RoutedStore:
 
     # -- without waiting -----------------------------------------------------------------------------------------------
 
-    @property
-    def failure(self) -> LogMQError | None:
-        """See `LogStore.failure`; only for this broker."""
-        return self._store.failure
-
-    def store_statistics(self) -> StoreStatistics:
-        """See `LogStore.store_statistics`; only for this broker."""
-        return self._store.store_statistics()
-
     def leads(self, partition: TopicPartition) -> bool:
         """See `LogStore.leads`."""
         return self._store.leads(partition)
-
-    def on_led(self, callback: Led) -> None:
-        """See `LogStore.on_led`."""
-        self._store.on_led(callback)
 
     def bounds(self, partition: TopicPartition) -> Bounds:
         """See `Records.bounds`; the last known ones if another broker leads. Raises: NotLeader: none are known."""
@@ -297,40 +277,6 @@ class RoutedStore:
             return answer.offset
 
         return await self._routes.ask_leader(partition, lambda: self._store.trim(partition, offset), there)
-
-    # -- only for this broker ------------------------------------------------------------------------------------------
-
-    async def skip_to(self, partition: TopicPartition, offset: int) -> None:
-        """See `LogStore.skip_to`."""
-        await self._store.skip_to(partition, offset)
-
-    async def remember(self, partition: TopicPartition, batches: Sequence[tuple[ProducerBatch, Appended]]) -> None:
-        """See `LogStore.remember`."""
-        await self._store.remember(partition, batches)
-
-    async def overview(self) -> Overview | None:
-        """See `LogStore.overview`."""
-        return await self._store.overview()
-
-    async def create(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.create`."""
-        await self._store.create(specs)
-
-    async def configure(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.configure`."""
-        await self._store.configure(specs)
-
-    async def drop(self, partitions: Iterable[TopicPartition]) -> None:
-        """See `LogStore.drop`."""
-        await self._store.drop(partitions)
-
-    async def maintain(self) -> None:
-        """See `LogStore.maintain`."""
-        await self._store.maintain()
-
-    async def close(self) -> None:
-        """See `LogStore.close`."""
-        await self._store.close()
 
 
 async def _first(waits: Iterable[Coroutine[Any, Any, bool]]) -> bool:

@@ -36,7 +36,7 @@ class EtcdNodes:
             command = [
                 *under[number], "etcd", "--name", f"node{number}", "--data-dir", str(directory / f"node{number}"),
                 "--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", peer,
-                "--initial-advertise-peer-urls", peer, "--initial-cluster", all_peers,
+                "--initial-advertise-peer-urls", peer, "--initial-cluster", all_peers, "--pre-vote",
             ]  # fmt: skip
             self.nodes.append(Process(command, directory / f"output{number}", ports[number], host))
 

@@ -38,7 +38,8 @@ def brokers(nodes: EtcdNodes, tmp_path: Path) -> Iterator[Brokers]:
 
 
 async def test_a_lease_outlasts_two_nodes_that_say_nothing(nodes: EtcdNodes) -> None:
-    """The first one that is asked may wait for a leader that is cut off, and the second be the one that is."""
+    """One may wait for a leader that is cut off, and another be that leader. After a missing answer all are asked at
+    once, so that an election has most of the lease's time; other calls then go to the one that has answered."""
     nodes.leader()  # they have elected one
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
         silent = ",".join([f"127.0.0.1:{one.getsockname()[1]}" for one in (first, second)])
@@ -46,11 +47,11 @@ async def test_a_lease_outlasts_two_nodes_that_say_nothing(nodes: EtcdNodes) -> 
         presence = await keys.announce("broker", b"", LEASE_S)
         keys._nodes._leave(0)
         began = time.monotonic()
-        for _ in (first, second):
-            with pytest.raises(OutcomeUnknown):
-                await presence.renew()
-            await asyncio.sleep(LEASE_S / _ATTEMPTS)
+        with pytest.raises(OutcomeUnknown):
+            await presence.renew()
+        await asyncio.sleep(LEASE_S / _ATTEMPTS)
         assert await presence.renew()
+        assert await keys.get("broker") is not None
         assert LEASE_S / _RENEWALS + time.monotonic() - began < LEASE_S
         await keys.close()
 

@@ -12,7 +12,7 @@ _log = logging.getLogger(__name__)
 _RENEWALS = 4
 """How often a lease is renewed in the time that it lasts."""
 _ATTEMPTS = 15
-"""How many pauses after missing answers the same time has: enough to ask every node of etcd."""
+"""How many pauses after missing answers the same time has."""
 _STALL_S = 0.5
 """A delay of this process beyond which it, and not etcd, is taken for the reason why an answer is missing."""
 

@@ -14,7 +14,7 @@ from etcd3aio._protobuf import Compare  # a comparison of a key's revision has n
 from etcd3aio.kv import KVService, prefix_range_end
 
 from logmq.errors import StartupError
-from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, Address, Nodes, TooLarge
+from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, Address, Node, Nodes, TooLarge
 from logmq.storage.cluster.services.services import RENEW_TIMEOUTS, OutcomeUnknown, Stored
 
 _START_PATIENCE_S = 8.0
@@ -120,17 +120,27 @@ class EtcdPresence:
         self._nodes = nodes
         self._lease_id = lease_id
         self._timeout_s = timeout_s
-        self._failures = 0
+        self._attempts = 0
+        """Since the last answer."""
 
     async def renew(self) -> bool:
-        """See `Presence.renew`."""
-        self._failures += 1
-        timeout_s = self._timeout_s * (1 if self._failures <= _IMPATIENT else _IMPATIENT)
-        async with self._nodes.asked() as node, asyncio.timeout(timeout_s):
+        """See `Presence.renew`. After a missing answer all nodes are asked.
+
+        If etcd's leader is cut off, no node answers until the others have elected one. To ask them in turn could then
+        spend the rest of the lease on the old leader.
+        """
+        self._attempts += 1
+        if self._attempts > 1:
+            return await self._nodes.ask_all(self._keep_alive)
+        async with self._nodes.asked() as node:
+            return await self._keep_alive(node)
+
+    async def _keep_alive(self, node: Node) -> bool:
+        async with asyncio.timeout(self._timeout_s * (1 if self._attempts <= _IMPATIENT else _IMPATIENT)):
             stream = node.lease.keep_alive(self._lease_id)
             try:
                 async for answer in stream:
-                    self._failures = 0
+                    self._attempts = 0
                     return bool(answer.TTL > 0)
             finally:
                 stream.cancel()

@@ -2,7 +2,7 @@
 
 If calls were spread over all nodes, every third would fail while one of three nodes is frozen or cut off from the
 others, and a lease would be lost. So each node has its own channel, and a node that failed is not used again until all
-others have failed too.
+others have failed too, or it is the first to answer when all are asked.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qs, unquote
 
 import grpc
@@ -29,6 +29,8 @@ from etcd3aio.lease import LeaseService
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.storage.cluster.services.services import RETRY_S, OutcomeUnknown
+
+T = TypeVar("T")
 
 TIMEOUT_S = 2.0
 """Timeout for one call, except the renewal of a lease."""
@@ -137,12 +139,12 @@ class Nodes:
         self._renewing: asyncio.Task[None] | None = None
 
     @asynccontextmanager
-    async def asked(self) -> AsyncIterator[Node]:
-        """The node to use now. Errors in the block are raised as OutcomeUnknown.
+    async def asked(self, number: int | None = None) -> AsyncIterator[Node]:
+        """The node of this number, or the one to use now. Errors in the block are raised as OutcomeUnknown.
 
         After most errors the next block gets another node; after a refused token, a new token.
         """
-        number = self._asked
+        number = self._asked if number is None else number
         try:
             yield self._nodes[number]
         except (EtcdError, grpc.RpcError, TimeoutError) as error:
@@ -155,6 +157,28 @@ class Nodes:
     def _leave(self, number: int) -> None:
         if number == self._asked:  # else a concurrent call has done so
             self._asked = (number + 1) % len(self._nodes)
+
+    async def ask_all(self, ask: Callable[[Node], Awaitable[T]]) -> T:
+        """Ask all nodes at once; returns the first answer, whose node is used from now on. Raises: OutcomeUnknown."""
+
+        async def ask_one(number: int) -> T:
+            async with self.asked(number) as node:
+                answer = await ask(node)
+            self._asked = number
+            return answer
+
+        asking = [asyncio.create_task(ask_one(number)) for number in range(len(self._nodes))]
+        try:
+            for first in asyncio.as_completed(asking):
+                try:
+                    return await first
+                except OutcomeUnknown as error:
+                    last = error
+            raise last
+        finally:
+            for task in asking:
+                task.cancel()
+            await asyncio.gather(*asking, return_exceptions=True)
 
     async def until_one_answers(self, ask: Callable[[], Awaitable[None]], patience_s: float = 0.0) -> None:
         """Call `ask` until it succeeds, at most once for each node; then start over until `patience_s` has passed.

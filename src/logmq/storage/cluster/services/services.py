@@ -22,8 +22,8 @@ RETRY_MAX_S = 2.0
 TRANSACTION_SIZE_MAX = 128
 """How many keys a transaction of etcd may compare, and how many it may change."""
 RENEW_TIMEOUTS = 6
-"""A lease lasts as long as this many timeouts for its renewal. That leaves time to ask three nodes: the first may be
-waiting for a leader that is cut off, and the second may be that leader."""
+"""A lease lasts as long as this many timeouts for its renewal. That leaves time for three attempts: the first two
+may fail while etcd elects a new leader."""
 
 
 class OutcomeUnknown(Exception):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 from hypothesis import given
@@ -82,9 +83,11 @@ def test_any_text(text: str) -> None:
 
 
 def test_time_is_bounded() -> None:
-    """A matcher that backtracks would never finish with these."""
+    """Expressions that hang other implementations are matched in a moment."""
     names = ["a" * 200 + str(number) for number in range(20)]
+    started = time.process_time()
     assert TopicPattern("(a*)*(a|aa)+(.*)*b").select(names) == frozenset()
+    assert time.process_time() - started < 5
 
 
 def test_steps_are_counted() -> None:

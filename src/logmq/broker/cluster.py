@@ -10,7 +10,6 @@ from logmq.broker.groups.admin import Administration, GroupAdmin
 from logmq.broker.groups.groups import Groups
 from logmq.broker.topics import Topics
 from logmq.config import Config
-from logmq.model import TopicPartition
 from logmq.storage.engine import LogStore, Membership, Node
 from logmq.storage.sole_member import SoleMember
 
@@ -46,12 +45,6 @@ class Cluster(Struct, frozen=True):
     def controller(self) -> Node:
         """The broker that Kafka clients send topic changes to: the first one, since any can carry them out."""
         return min(self.membership.nodes(), default=self.node)
-
-    def leader(self, partition: TopicPartition) -> Node | None:
-        """The leader of an existing partition; None while it has none."""
-        if self.routed is not None and self.routed.leads(partition):
-            return self.node
-        return self.membership.leader(partition)
 
 
 def make_cluster(

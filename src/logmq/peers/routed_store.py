@@ -88,10 +88,6 @@ class RoutedStore:
 
     # -- without waiting -----------------------------------------------------------------------------------------------
 
-    def leads(self, partition: TopicPartition) -> bool:
-        """See `LogStore.leads`."""
-        return self._store.leads(partition)
-
     def bounds(self, partition: TopicPartition) -> Bounds:
         """See `Records.bounds`; the last known ones if another broker leads. Raises: NotLeader: none are known."""
         try:

@@ -66,5 +66,5 @@ class Context:
 
     def leader_id(self, partition: TopicPartition) -> int | None:
         """The id of the broker that leads a partition; None if there is none at the moment."""
-        node = self.broker.cluster.leader(partition)
+        node = self.broker.cluster.membership.leader(partition)
         return None if node is None else node.node_id

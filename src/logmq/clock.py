@@ -28,9 +28,7 @@ class SystemClock:
         """Wall-clock time in milliseconds since the epoch."""
         return time.time_ns() // 1_000_000
 
-    def monotonic(self) -> float:
-        """Seconds since some fixed moment."""
-        return time.monotonic()
+    monotonic = staticmethod(time.monotonic)  # without a call in between, as every request reads it
 
 
 SYSTEM_CLOCK = SystemClock()

@@ -16,10 +16,11 @@ from logmq.config import Config
 from logmq.limits import REFUSED_COUNT_MAX
 from logmq.loading import loading
 from logmq.protocols.client_identity import own_address, session_of
+from logmq.protocols.connection import Connection
 from logmq.protocols.detect import Detector, Wire
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.intake import Intake
-from logmq.protocols.text.connection import ConnectionLimits, TextConnection
+from logmq.protocols.text.connection import TextConnection
 from logmq.protocols.text.gathering import Gatherer
 from logmq.security.security import Security
 from logmq.server.addresses import Addresses
@@ -63,7 +64,6 @@ class Connections:
         self._config = config
         self._connections_max = config.connections_max
         self._addresses = Addresses(config.connections_per_address_max)
-        self._limits = ConnectionLimits.of(config)
         self._requires_tls = requires_tls
         self._detect_timeout_s = config.detect_timeout_ms / 1000
         self._loop = asyncio.get_running_loop()
@@ -146,7 +146,7 @@ class Connections:
     def _new_text(self, address: str) -> TextConnection:
         connection = TextConnection(
             self._broker,
-            self._limits,
+            self._config,
             self._security,
             loop=self._loop,
             clock=self._clock,
@@ -166,8 +166,9 @@ class Connections:
 
         connection = KafkaConnection(
             self._kafka_context,
-            request_size_max=self._config.kafka_request_size_max_bytes,
-            queue_size_max=self._config.connection_queue_size_bytes,
+            self._config,
+            loop=self._loop,
+            clock=self._clock,
             intake=self._intake,
             on_lost=self._leaves(self._kafka, address),
         )
@@ -225,7 +226,7 @@ class Connections:
         finally:
             del self._loading[wire]
 
-    def _all(self) -> list[TextConnection | KafkaConnection | HttpService | PeerService]:
+    def _all(self) -> list[Connection | HttpService | PeerService]:
         services = [service for service in (self._http, self._peers) if service is not None]
         return [*self._text, *self._kafka, *services]
 

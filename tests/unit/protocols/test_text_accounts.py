@@ -77,7 +77,7 @@ async def test_wrong_words_get_one_answer(session: Session, line: bytes) -> None
     for _ in range(LOGIN_ATTEMPTS_MAX):
         assert not session.transport.closed
         assert await ask(session, line) == b"ERR AUTHENTICATION_FAILED the user or the password is wrong\n"
-    assert session.transport.closed or session.connection._link.lingers
+    assert session.transport.closed or session.connection._lingers
 
 
 @pytest.mark.parametrize("line", [b"AUTH", b"AUTH secret", b"PASSWORD secret", b"ADDUSER secret user"])

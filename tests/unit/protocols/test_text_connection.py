@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.unit.protocols.fake_broker import FakeBroker
-from tests.unit.protocols.text_session import LIMITS, Session, settle
+from tests.unit.protocols.text_session import CONFIG, Session, settle
 
 from logmq.config import Config
 from logmq.errors import Damaged, DiskFull, Throttled, Unavailable
@@ -797,7 +797,7 @@ async def test_a_connection_is_small() -> None:
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
     connections = [
-        TextConnection(broker.face, LIMITS, session.security, loop=loop, clock=session.time) for _ in range(100)
+        TextConnection(broker.face, CONFIG, session.security, loop=loop, clock=session.time) for _ in range(100)
     ]
     for connection in connections:
         connection.connection_made(session.transport)

@@ -8,12 +8,10 @@ import tracemalloc
 import pytest
 from msgspec.structs import replace
 from tests.unit.protocols.fake_broker import FakeBroker
-from tests.unit.protocols.text_session import LIMITS, Session, settle
+from tests.unit.protocols.text_session import CONFIG, Session, settle
 
-from logmq.config import Config
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition
-from logmq.protocols.text.deadlines import ConnectionLimits
 
 T0 = TopicPartition("t", 0)
 LINE = b"PRODUCE t " + b"x" * 89 + b"\n"
@@ -31,7 +29,7 @@ async def _produce_until_paused(session: Session, chunk: bytes, most: int) -> in
 
 async def test_a_producer_faster_than_the_disk_is_not_read() -> None:
     """Lines that wait for the disk are bounded; reading resumes when they are committed, and nothing is lost."""
-    session = Session(limits=replace(LIMITS, queue_size_max_bytes=100_000))
+    session = Session(config=replace(CONFIG, connection_queue_size_bytes=100_000))
     await session.say(b"CREATE t\n")
     session.broker.held = True
     sent = await _produce_until_paused(session, LINE * 100, 1000)
@@ -167,7 +165,7 @@ async def test_idle() -> None:
 
 async def test_idle_never() -> None:
     """An idle timeout of 0 means none."""
-    session = Session(limits=replace(LIMITS, idle_timeout_ms=0))
+    session = Session(config=replace(CONFIG, idle_timeout_ms=0))
     session.time.advance(100_000)
     assert await session.say(b"PING\n") == b"PONG\n"
 
@@ -293,20 +291,12 @@ async def test_a_waiting_follower_holds_no_messages() -> None:
     assert kept < 1 << 19, kept
 
 
-def test_limits_follow_the_settings() -> None:
-    """The limits of a connection are the broker's settings."""
-    limits = ConnectionLimits.of(Config(connection_queue_size_bytes=70_000, write_body_timeout_ms=2000))
-    assert limits.queue_size_max_bytes == 70_000
-    assert limits.check_interval_s == 0.5
-
-
-async def test_one_timer_a_connection() -> None:
-    """A connection has one timer, however many requests it gets."""
-    broker = FakeBroker()
-    session = Session(broker)
-    for _ in range(20):
-        await session.say(b"PRODUCE t a\nCONSUME t 0\nWRITE t 1\nx\nPING\n")
-    assert session.time.timer_count == 1
+async def test_a_short_timeout_is_checked_often() -> None:
+    """It is noticed at most a quarter late."""
+    session = Session(config=replace(CONFIG, write_body_timeout_ms=2000))
+    await session.say(b"WRITE t 10\n")
+    session.time.advance(2.5)
+    assert (await session.hear()).startswith(b"ERR TIMEOUT the rest did not come within 2 seconds")
 
 
 async def test_small_messages_are_sent_in_parts() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import until
-from tests.unit.protocols.text_session import LIMITS, FakeTransport
+from tests.unit.protocols.text_session import CONFIG, FakeTransport
 
 from logmq.config import Config
 from logmq.protocols.text.commands import COMMANDS as TABLE
@@ -26,7 +26,7 @@ class Client:
 
     def __init__(self, broker: AdminSession, name: str) -> None:
         self.connection = TextConnection(
-            broker.broker, LIMITS, broker.context.security, loop=asyncio.get_running_loop(), clock=broker.clock
+            broker.broker, CONFIG, broker.context.security, loop=asyncio.get_running_loop(), clock=broker.clock
         )
         self.transport = FakeTransport(self.connection)
         self.connection.connection_made(self.transport)

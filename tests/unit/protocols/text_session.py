@@ -9,18 +9,13 @@ from typing import Any, cast
 from tests.security import no_security
 from tests.unit.protocols.fake_broker import FakeBroker
 
+from logmq.config import Config
 from logmq.protocols.text import requests
-from logmq.protocols.text.connection import ConnectionLimits, TextConnection
+from logmq.protocols.text.connection import TextConnection
 from logmq.protocols.text.gathering import Gatherer
 from logmq.security.security import Security
 
-LIMITS = ConnectionLimits(
-    message_size_max_bytes=1 << 20,
-    queue_size_max_bytes=4 << 20,
-    idle_timeout_ms=600_000,
-    body_timeout_ms=30_000,
-    slow_reader_timeout_ms=60_000,
-)
+CONFIG = Config(connection_queue_size_bytes=4 << 20)
 
 REQUESTS = {
     each for each in vars(requests).values() if isinstance(each, type) and issubclass(each, requests.Request)
@@ -110,16 +105,20 @@ class ManualTime:
 
     def __init__(self) -> None:
         self.now = 1000.0
+        self.timers_set = 0
         self._timers: list[tuple[float, Callable[..., object], tuple[Any, ...], asyncio.TimerHandle]] = []
 
     def monotonic(self) -> float:
         return self.now
+
+    time = monotonic
 
     def now_ms(self) -> int:
         return int(self.now * 1000)
 
     def call_later(self, delay: float, callback: Callable[..., object], *args: Any) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(self.now + delay, callback, args, asyncio.get_running_loop())
+        self.timers_set += 1
         self._timers.append((self.now + delay, callback, args, handle))
         return handle
 
@@ -152,7 +151,7 @@ class Session:
     def __init__(
         self,
         broker: FakeBroker | None = None,
-        limits: ConnectionLimits = LIMITS,
+        config: Config = CONFIG,
         gatherer: Gatherer | None = None,
         security: Security | None = None,
     ) -> None:
@@ -162,7 +161,7 @@ class Session:
         self.lost: list[TextConnection] = []
         self.connection = TextConnection(
             self.broker.face,
-            limits,
+            config,
             self.security,
             loop=self.time.loop,
             clock=self.time,

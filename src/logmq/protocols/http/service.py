@@ -13,7 +13,7 @@ from uvicorn.server import ServerState
 from logmq.broker.broker import Broker
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.limits import HTTP_KEEP_ALIVE_S, HTTP_SOCKET_MESSAGE_SIZE_MAX
+from logmq.limits import HTTP_SOCKET_MESSAGE_SIZE_MAX
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.connection.connection import HttpConnection
 from logmq.protocols.http.connection.websocket import SocketConnection
@@ -43,7 +43,6 @@ class HttpService:
             access_log=False,
             proxy_headers=False,
             server_header=False,
-            timeout_keep_alive=HTTP_KEEP_ALIVE_S,
         )
         self._uvicorn.load()
         logging.getLogger("uvicorn.error").setLevel(logging.WARNING)  # else a line or two for each WebSocket
@@ -53,14 +52,7 @@ class HttpService:
 
     def new(self, on_lost: Callable[[asyncio.BaseProtocol], None]) -> HttpConnection:
         """A protocol for a new HTTP connection; `on_lost` is called once when it is gone."""
-        return HttpConnection(
-            self._uvicorn,
-            self._state,
-            self._loop,
-            self._clock.now_ms,
-            self._context.config.slow_reader_timeout_ms / 1000,
-            on_lost,
-        )
+        return HttpConnection(self._uvicorn, self._state, self._context.config, self._loop, self._clock.now_ms, on_lost)
 
     async def drain(self) -> None:
         """Finish current requests, end streams, and close; returns when all connections are gone."""

@@ -22,7 +22,10 @@ from typing import Any, TypeVar, cast
 
 from msgspec import Struct
 
+from logmq.clock import Clock
+from logmq.config import Config
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
+from logmq.protocols.connection import Connection, Overdue
 from logmq.protocols.kafka.api import FETCH, JOIN_GROUP, PRODUCE, SASL_AUTHENTICATE, SASL_HANDSHAKE, SYNC_GROUP
 from logmq.protocols.kafka.context import Context
 from logmq.protocols.kafka.counting import requests_of
@@ -30,7 +33,6 @@ from logmq.protocols.kafka.dispatch import Answer, Later, Response, answer
 from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
 from logmq.protocols.kafka.intake import Intake, Place
 from logmq.protocols.kafka.messages import MalformedRequest
-from logmq.protocols.link import Link
 from logmq.security.buckets import Bucket
 
 T = TypeVar("T")
@@ -53,14 +55,8 @@ _BEGINNING = _SCRATCH[: 4 * KIB]
 _QUOTA_WAIT_MAX_S = 30.0
 """The longest time before a wait for a quota is worked out again, as the quota may have changed."""
 
-_SILENCE_S = 1.0
-"""After such a silence, nothing is likely to be on its way from the client."""
-
 _READY = (bytes, list)
 """The types of `Response`: `isinstance` takes several times as long for a union."""
-
-_CHECKS_PER_TIMEOUT = 4
-"""How often the deadlines are checked within the shortest of them."""
 
 
 class _Pending(Struct, frozen=True):
@@ -71,30 +67,32 @@ class _Pending(Struct, frozen=True):
     response: Later | Response | None
 
 
-class KafkaConnection(asyncio.BufferedProtocol):
-    """A client's connection, from `connection_made` to `connection_lost`, which calls `on_lost`."""
+class KafkaConnection(Connection, asyncio.BufferedProtocol):
+    """Takes a client's requests in order, and answers them in order."""
 
     __slots__ = (
-        "_buffers", "_came_at", "_closing", "_context", "_frames", "_has_ended", "_heard_at", "_in_flight",
-        "_in_flight_size", "_link", "_make_context", "_on_lost", "_place", "_queue_size_max", "_quota_timer",
-        "_request_size_max", "_requests", "_room", "_stuck_since", "_task", "_timer",
+        "_buffers", "_closing", "_context", "_frames", "_in_flight", "_in_flight_size", "_make_context", "_place",
+        "_queue_size_max", "_quota_timer", "_request_size_max", "_requests", "_room", "_task",
     )  # fmt: skip
+
+    _context: Context
+    """Set by `connection_made`."""
 
     def __init__(
         self,
         make_context: Callable[[asyncio.Transport], Context],
+        config: Config,
         *,
-        request_size_max: int,
-        queue_size_max: int,
+        loop: asyncio.AbstractEventLoop,
+        clock: Clock,
         intake: Intake,
         on_lost: Callable[[KafkaConnection], None],
     ) -> None:
+        super().__init__(config, loop, clock.monotonic, on_lost)
         self._make_context = make_context
-        self._context: Context | None = None
-        self._queue_size_max = queue_size_max
-        self._on_lost = on_lost
-        self._request_size_max = request_size_max
-        self._frames = Frames(request_size_max, intake.buffers)
+        self._queue_size_max = config.connection_queue_size_bytes
+        self._request_size_max = config.kafka_request_size_max_bytes
+        self._frames = Frames(self._request_size_max, intake.buffers)
         self._buffers = intake.buffers
         self._place = Place(intake, self._process_requests, self._evict)
         self._requests: deque[Frame] = deque()
@@ -107,25 +105,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Blocks the requests: the broker has no room for more appends."""
         self._quota_timer: asyncio.TimerHandle | None = None
         """Blocks the requests: the client's user has exceeded its quota."""
-        self._link = Link(asyncio.get_running_loop())
         self._closing = False
-        self._has_ended = False
-        """Whether the client has closed its side."""
-        self._timer: asyncio.TimerHandle | None = None
-        self._heard_at = self._came_at = 0.0
-        self._stuck_since: float | None = None
-        """When the client stopped reading its responses; None while it reads."""
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start to serve the client."""
-        self._context = self._make_context(cast(asyncio.Transport, transport))
-        self._link.open(cast(asyncio.Transport, transport), self._context.config.slow_reader_timeout_ms / 1000)
-        self._heard_at = self._came_at = self._context.clock.monotonic()
+        super().connection_made(transport)
+        self._context = self._make_context(self.transport)
         if not self._context.session.admitted:
             self._frames.size_max = min(self._request_size_max, LOGIN_REQUEST_SIZE_MAX)
-        self._check_deadlines()
 
     def get_buffer(self, sizehint: int) -> memoryview:
         """The buffer for the next bytes; those of a large request go straight to their place."""
@@ -147,22 +136,22 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _repeats(self, chunk: bytes) -> bool:
         """Answer a request that repeats the client's last one (repeats.py), if nothing is in its way."""
-        context = self._context
-        if context is None or context.repeats.append is None or self._closing or self._requests:
+        repeats = self._context.repeats
+        if repeats.append is None or self._closing or self._requests:
             return False
         if not self._frames.is_empty or self._place.size or self._is_blocked(PRODUCE):
             return False
-        answered = context.repeats.answer(chunk)
+        answered = repeats.answer(chunk)
         if answered is None:
             return False
-        self._heard_at = context.clock.monotonic()
+        self._heard_at = self._now()
         self._begin(*answered)
         return True
 
     def _receive(self, add: Callable[[T], list[Frame]], received: T) -> None:
-        if self._closing or self._context is None:
+        if self._closing:
             return
-        self._heard_at = self._context.clock.monotonic()
+        self._heard_at = self._now()
         try:
             whole = add(received)
         except BadFrame as error:
@@ -177,23 +166,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         else:
             self._process_requests()
 
-    def eof_received(self) -> bool:
-        """The client will send no more: answer its requests, then close. Returns whether the transport stays open."""
-        if self._link.lingers:
-            return False
-        self._closing = self._has_ended = True
-        self._cancel_blocking(frozenset({FETCH}))
-        self._process_requests()
-        return self._link.survives_eof
-
-    def pause_writing(self) -> None:
-        """The client reads more slowly than it is answered."""
-        if self._context is not None:
-            self._stuck_since = self._context.clock.monotonic()
-
     def resume_writing(self) -> None:
         """There is room for responses again."""
-        self._stuck_since = None
+        super().resume_writing()
         self._process_requests()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -201,35 +176,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
         The garbage collector may take long to find the connection, so it must not hold much.
         """
-        self._link.lost()
+        super().connection_lost(exc)
         self._frames = Frames(self._request_size_max)
         self._closing = True
         self._requests.clear()
         self._place.leave()
         self._cancel_blocking(frozenset({FETCH}))
         self._in_flight.clear()
-        if self._context is not None:
-            self._context.broker.groups.expected.close(self._context)
-        for timer in (self._timer, self._quota_timer):
-            if timer is not None:
-                timer.cancel()
-        self._on_lost(self)
-
-    # -- called by the server ----------------------------------------------------------------------------------------
-
-    async def drain(self) -> None:
-        """Answer the requests in progress and close; returns when the connection is gone."""
-        if self._link.transport is None:
-            return
-        self._closing = True
-        self._requests.clear()
-        self._cancel_blocking(_ENDED_BY_DRAIN)
-        self._close_if_done()
-        await self._link.until_lost()
-
-    def abort(self) -> None:
-        """Close the connection at once."""
-        self._link.abort()
+        self._context.broker.groups.expected.close(self._context)
+        if self._quota_timer is not None:
+            self._quota_timer.cancel()
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -239,7 +195,6 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if not self._requests or self._is_blocked(self._requests[0].key):
                 break
             frame = self._requests.popleft()
-            assert self._context is not None
             try:
                 self._begin(frame, answer(frame, self._context))
             except (BadFrame, MalformedRequest) as error:
@@ -253,14 +208,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _is_blocked(self, key: int) -> bool:
         """Whether a request for this API has to wait."""
-        if (
-            self._task is not None
-            or self._room is not None
-            or self._stuck_since is not None
-            or self._link.transport is None
-        ):
+        if self._task is not None or self._room is not None or self._is_stuck or self._is_gone:
             return True
-        assert self._context is not None
         if self._quota_timer is not None:
             return True
         if key != PRODUCE:
@@ -278,8 +227,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Whether the client's user has to wait. If so, `_process_requests` is called after the wait."""
         delay_s = 0.0 if bucket is None else bucket.delay()
         if delay_s > 0:
-            loop = asyncio.get_running_loop()
-            self._quota_timer = loop.call_later(min(delay_s, _QUOTA_WAIT_MAX_S), self._end_quota_wait)
+            self._quota_timer = self._loop.call_later(min(delay_s, _QUOTA_WAIT_MAX_S), self._end_quota_wait)
         return delay_s > 0
 
     def _end_quota_wait(self) -> None:
@@ -304,7 +252,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _begin(self, frame: Frame, response: Answer) -> None:
         if isinstance(response, CoroutineType):
-            task = asyncio.get_running_loop().create_task(response)
+            task = self._loop.create_task(response)
             self._enqueue(frame, task)
             self._block_on(task)
         elif response is None or isinstance(response, _READY):
@@ -326,7 +274,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _answered(self, _: object) -> None:
         self._write_answers()
-        if self._requests or self._link.paused or self._closing:
+        if self._requests or self._is_paused or self._closing:
             self._process_requests()
 
     def _write_answers(self) -> None:
@@ -363,22 +311,20 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return None
 
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
-        if self._context is not None:
-            requests_of(frame.key, self._context).answered(self._context.clock.monotonic() - began)
-        if response is None or self._link.transport is None:
+        requests_of(frame.key, self._context).answered(self._now() - began)
+        if response is None or self._is_gone:
             return
         if isinstance(response, list):
-            self._link.transport.writelines(response)
+            self.transport.writelines(response)
         else:
-            self._link.transport.write(response)
+            self.transport.write(response)
         if frame.key in _LOGINS:
             self._check_login()
 
     def _check_login(self) -> None:
         """After each answer of a login: close the connection if the login failed, lift its limits if it succeeded."""
-        assert self._context is not None
         if self._context.sasl.failed:
-            self._close()
+            self.shutdown()
         elif self._context.session.admitted:
             self._frames.size_max = self._request_size_max
 
@@ -388,11 +334,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Read from the transport only while no request is waiting."""
         if self._closing:
             return
-        blocked = bool(self._requests) or self._stuck_since is not None or not self._has_room()
+        blocked = bool(self._requests) or self._is_stuck or not self._has_room()
         if blocked:
-            self._link.pause()
-        elif self._link.paused:
-            self._link.resume()
+            self.pause_reading()
+        elif self._is_paused:
+            self.resume_reading()
 
     def _has_room(self) -> bool:
         """Whether there is room to receive the next request. If not, `_process_requests` is called when there is."""
@@ -401,6 +347,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._task is not None:  # its request may be large, and keeps its room
             return self._frames.wanted <= KAFKA_SMALL_REQUEST_SIZE
         return self._place.admits(self._frames.wanted, self._heard_at)
+
+    # -- the end -----------------------------------------------------------------------------------------------------
+
+    def _answer_the_rest(self) -> bool:
+        self._closing = True
+        self._cancel_blocking(frozenset({FETCH}))
+        self._process_requests()
+        return True
 
     def _evict(self, reason: str) -> None:
         """Close the connection, since others need the room of its unfinished request."""
@@ -417,27 +371,23 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """End the connection because of a request, once those before it are answered."""
         if not self._closing:
             _log.info("closed a connection", extra={"reason": str(error), "protocol": "kafka"})
-        self._close()
+        self.shutdown()
 
     def _fail(self, frame: Frame, error: BaseException) -> None:
         details = {"api": frame.key, "version": frame.version, "client": frame.client_id}
         _log.error("a request failed in an unexpected way", exc_info=error, extra=details)
-        self._close()
+        self.shutdown()
 
-    def _close(self) -> None:
+    def shutdown(self) -> None:
+        """See `Connection`."""
         self._closing = True
         self._requests.clear()
         self._cancel_blocking(_ENDED_BY_DRAIN)
         self._close_if_done()
 
     def _close_if_done(self) -> None:
-        if not self._closing or self._requests or self._in_flight or self._task is not None:
-            return
-        if self._link.lingers or not self._link.is_open:
-            return
-        assert self._context is not None
-        is_silent = self._context.clock.monotonic() - self._heard_at > _SILENCE_S and not self._link.paused
-        self._link.close(may_hear=not self._has_ended and not is_silent)
+        if self._closing and not self._is_busy() and self._is_open():
+            self._close()
 
     def _cancel_blocking(self, keys: frozenset[int]) -> None:
         """Cancel the request that blocks the others if it is for one of these APIs."""
@@ -446,20 +396,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
 
-    def _check_deadlines(self) -> None:
-        """Drop a client that does not read its responses, does not log in, or has been silent for too long."""
-        if self._link.transport is None or self._context is None:
-            return
-        config, now = self._context.config, self._context.clock.monotonic()
-        slow_s, idle_s = config.slow_reader_timeout_ms / 1000, config.idle_timeout_ms / 1000
-        busy = self._in_flight or self._task is not None or self._requests
-        if self._stuck_since is not None:
-            if now - self._stuck_since >= slow_s:
-                self._refuse(BadFrame(f"its responses were not read for {slow_s:g} seconds"))
-                self._link.abort()
-        elif not self._context.session.admitted and now - self._came_at >= LOGIN_TIME_MAX_S:
+    def _is_busy(self) -> bool:
+        return bool(self._in_flight or self._task is not None or self._requests)
+
+    def _is_admitted(self) -> bool:
+        return self._context.session.admitted
+
+    def _dismiss(self, overdue: Overdue) -> None:
+        if overdue is Overdue.LOGIN:
             self._refuse(BadFrame(f"it did not log in within {LOGIN_TIME_MAX_S:g} seconds"))
-        elif idle_s and not busy and now - self._heard_at >= idle_s:
-            self._refuse(BadFrame(f"nothing came for {idle_s:g} seconds"))
-        interval_s = min(slow_s, idle_s or slow_s) / _CHECKS_PER_TIMEOUT
-        self._timer = asyncio.get_running_loop().call_later(interval_s, self._check_deadlines)
+        else:
+            self._refuse(BadFrame(f"nothing came for {self._idle_timeout_s:g} seconds"))

@@ -18,23 +18,31 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from enum import Enum
-from typing import Any, cast
+from math import inf
+from typing import Any
 
 from logmq.broker.broker import Broker
 from logmq.clock import Clock
+from logmq.config import Config
 from logmq.errors import LogMQError, NotAuthorized, UnknownPartition, UnknownTopic
-from logmq.limits import LOGIN_ATTEMPTS_MAX, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
+from logmq.limits import (
+    COMMAND_LINE_SIZE_MAX,
+    KIB,
+    LOGIN_ATTEMPTS_MAX,
+    LOGIN_REQUEST_SIZE_MAX,
+    LOGIN_TIME_MAX_S,
+    READ_SIZE,
+)
 from logmq.model import Format
 from logmq.protocols.client_identity import session_of
+from logmq.protocols.connection import Connection, Overdue
 from logmq.protocols.first_records import ensure_topic
-from logmq.protocols.link import Link
 from logmq.protocols.text import producing
 from logmq.protocols.text.accounts import BEFORE_LOGIN, not_authenticated
 from logmq.protocols.text.answers import BYE, code_of, error_line
 from logmq.protocols.text.auditing import audit_done, audit_refused
 from logmq.protocols.text.commands import check_rights
 from logmq.protocols.text.context import Context
-from logmq.protocols.text.deadlines import ConnectionLimits, Deadlines, Overdue, Situation
 from logmq.protocols.text.errors import IdleTooLong, LoginTooSlow, RequestTooSlow
 from logmq.protocols.text.gathering import Gatherer
 from logmq.protocols.text.handlers import AWAITED, IMMEDIATE
@@ -59,13 +67,14 @@ from logmq.security.access import Operation, ResourceType
 from logmq.security.security import Security
 from logmq.security.session import Session
 
-__all__ = ["ConnectionLimits", "TextConnection"]
-
 _log = logging.getLogger(__name__)
 
 TURN_REQUEST_COUNT = 256
 """Requests processed in one go, or fewer if their answers fill a read, before other clients get their turn: a chunk can
 hold a hundred thousand."""
+
+_UPLOAD_RATE_MIN = 64 * KIB
+"""Each time this many bytes of an unfinished message have arrived, its deadline moves by a second."""
 
 _UNEXPECTED = LogMQError("the broker failed in a way that it did not expect; its log says how")
 _NO_FAILURES: Mapping[str, LogMQError] = {}
@@ -84,16 +93,13 @@ _IN_USE = _Ending.NOT
 """A module constant, because looking up a member of an enumeration takes longer than the rest of a test."""
 
 
-class TextConnection(asyncio.Protocol):
-    """A client's connection, from `connection_made` to `connection_lost`.
-
-    `on_lost` is called once when the connection is gone.
-    """
+class TextConnection(Connection, asyncio.Protocol):
+    """Takes a client's requests in order, and answers them in order."""
 
     __slots__ = (
-        "_broker", "_came_at", "_clock", "_cursor", "_deadlines", "_ending", "_failed_logins", "_following",
-        "_gatherer", "_heard", "_held", "_in_flight", "_limits", "_link", "_loop", "_on_lost", "_output", "_parser",
-        "_prepared", "_reading_loop", "_security", "_session", "_task", "_timer",
+        "_begun_count", "_broker", "_clock", "_config", "_cursor", "_ending", "_failed_logins", "_following",
+        "_gatherer", "_held", "_in_flight", "_output", "_parser", "_prepared", "_reading_loop", "_security", "_session",
+        "_task",
     )  # fmt: skip
 
     _session: Session
@@ -103,28 +109,23 @@ class TextConnection(asyncio.Protocol):
     def __init__(
         self,
         broker: Broker,
-        limits: ConnectionLimits,
+        config: Config,
         security: Security,
         *,
         loop: asyncio.AbstractEventLoop,
         clock: Clock,
-        on_lost: Callable[[TextConnection], None] | None = None,
+        on_lost: Callable[[TextConnection], None] = lambda _: None,
         gatherer: Gatherer | None = None,
     ) -> None:
+        super().__init__(config, loop, clock.monotonic, on_lost)
         self._broker = broker
         self._security = security
         self._gatherer = gatherer or Gatherer(broker, loop, clock)
-        self._limits = limits
-        self._loop = loop
+        self._config = config
         self._clock = clock
-        self._on_lost = on_lost
-        self._deadlines = Deadlines(limits, clock.monotonic())
-        self._came_at = clock.monotonic()
         self._failed_logins = 0
-        self._heard = False
-        """Whether anything was received since the deadlines were last checked."""
-        self._timer: asyncio.TimerHandle | None = None
-        self._link = Link(loop)
+        self._begun_count = -1
+        """The parser's count of unfinished requests when the deadlines were last checked."""
         self._parser = Parser(self._message_size_max)
         self._output = Output()
         self._cursor = Cursor(broker)
@@ -143,15 +144,14 @@ class TextConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start to serve the client."""
-        self._link.open(cast(asyncio.Transport, transport), self._limits.slow_reader_timeout_ms / 1000)
+        super().connection_made(transport)
         self._session = session_of(transport, self._security, "text")
-        self._output.open(cast(asyncio.Transport, transport))
+        self._output.open(self.transport)
         self._reading_loop = ReadingLoop(self._broker, self._session, self._output, self._is_half_closed)
-        self._timer = self._loop.call_later(self._limits.check_interval_s, self._check_deadlines)
 
     def data_received(self, data: bytes) -> None:
         """Process what the client sent."""
-        self._heard = True
+        self._heard_at = self._now()
         if self._ending is not _IN_USE:
             return
         session = self._session
@@ -172,29 +172,18 @@ class TextConnection(asyncio.Protocol):
             self._listen()
             self._update_reading()
         elif self._is_blocked():
-            self._link.pause()
+            self.pause_reading()
         else:
             self._process_requests()
 
-    def eof_received(self) -> bool:
-        """The client will send no more. Returns whether the transport stays open, to answer what it has sent."""
-        if self._link.lingers:
-            return False
-        if self._ending is _IN_USE:
-            self._ending = _Ending.EOF
-            if self._following is not None:
-                self._following.finish_at_end()
-                if self._reading_loop.waits and self._task is not None:
-                    self._task.cancel()
-        self._process_requests()
-        return self._link.survives_eof
-
     def pause_writing(self) -> None:
         """The client reads more slowly than it is answered."""
+        super().pause_writing()
         self._output.pause()
 
     def resume_writing(self) -> None:
         """There is room for answers again."""
+        super().resume_writing()
         if not self._output.resume():
             self._process_requests()
 
@@ -203,39 +192,15 @@ class TextConnection(asyncio.Protocol):
 
         The garbage collector may take long to find the connection, so it must not hold much.
         """
-        self._link.lost()
+        super().connection_lost(exc)
         self._output.close()
         self._cursor.forget()
         self._parser = Parser(self._message_size_max)
         self._held = None
         self._in_flight.clear()
-        if self._timer is not None:
-            self._timer.cancel()
         if self._following is not None and self._task is not None:
             self._task.cancel()
         self._output.resume()  # so that a reading which waits for room ends
-        if self._on_lost is not None:
-            self._on_lost(self)
-
-    # -- called by the server ----------------------------------------------------------------------------------------
-
-    async def drain(self) -> None:
-        """Answer the requests in progress and close; returns when the connection is gone.
-
-        A client that does not read its answers can delay this indefinitely: call `abort` after a while.
-        """
-        if self._link.transport is None:
-            return
-        self._held = None
-        self._ending = _Ending.CLOSE
-        if self._following is not None and self._task is not None:
-            self._task.cancel()
-        self._process_requests()
-        await self._link.until_lost()
-
-    def abort(self) -> None:
-        """Close the connection at once; answers that the client has not read are lost."""
-        self._link.abort()
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -244,7 +209,7 @@ class TextConnection(asyncio.Protocol):
 
     def _process_requests(self) -> None:
         """Process requests until there are none or something blocks them."""
-        if self._link.transport is None:
+        if self._is_gone:
             return
         self._take_requests()
         self._output.flush()
@@ -252,7 +217,7 @@ class TextConnection(asyncio.Protocol):
             self._listen()
         if self._ending is not _IN_USE:
             self._close_if_done()
-        elif self._link.paused or self._is_blocked():
+        elif self._is_paused or self._is_blocked():
             self._update_reading()
 
     def _take_requests(self) -> None:
@@ -278,7 +243,7 @@ class TextConnection(asyncio.Protocol):
         if not self._session.admitted and type(request) not in BEFORE_LOGIN:
             self._turn_away(request)
         elif type(request) is Produce:
-            if self._in_flight.size >= self._limits.queue_size_max_bytes:
+            if self._in_flight.size >= self._config.connection_queue_size_bytes:
                 self._held = request
             else:
                 self._produce(request)
@@ -440,15 +405,15 @@ class TextConnection(asyncio.Protocol):
                 await ensure_topic(self._broker, self._security.audit, self._session, name, Format.PLAIN)
             except LogMQError as error:
                 failures[name] = error
-        if self._link.transport is not None:
+        if not self._is_gone:
             self._send(request, producing.examine(self._broker, self._session.access, request, failures))
 
     def answered(self, answer: bytes) -> None:
         """Answer a message that was gathered; it precedes all other appends in flight."""
-        if self._link.transport is None:
+        if self._is_gone:
             return
         self._in_flight.gathered = False
-        if self._in_flight.requests or self._held or self._link.paused or self._ending is not _IN_USE:
+        if self._in_flight.requests or self._held or self._is_paused or self._ending is not _IN_USE:
             self._output.write(answer)
             self._appended()
         else:
@@ -456,10 +421,10 @@ class TextConnection(asyncio.Protocol):
 
     def _appended(self, _future: object = None) -> None:
         """Answer the appends that are done, and take the requests that were waiting for them."""
-        if self._link.transport is None:
+        if self._is_gone:
             return
         self._write_answers()
-        if self._held or self._link.paused or self._ending is not _IN_USE:
+        if self._held or self._is_paused or self._ending is not _IN_USE:
             self._process_requests()
         else:
             self._output.flush()
@@ -499,7 +464,7 @@ class TextConnection(asyncio.Protocol):
             self._following = stream
 
     def _is_half_closed(self) -> bool:
-        return self._ending is _Ending.EOF and self._link.transport is not None
+        return self._ending is _Ending.EOF and not self._is_gone
 
     def _listen(self) -> None:
         """During a FOLLOW: end it if the client has sent a line."""
@@ -513,72 +478,83 @@ class TextConnection(asyncio.Protocol):
         if not session.admitted:
             return LOGIN_REQUEST_SIZE_MAX
         if session.access.limited and not session.access.may(Operation.WRITE, ResourceType.TOPIC, topic):
-            return self._limits.message_size_max_bytes  # a topic's own limit would reveal that it exists
+            return self._config.message_size_max_bytes  # a topic's own limit would reveal that it exists
         try:
             return self._broker.topics.get(topic).settings.message_size_max_bytes
         except LogMQError:
-            return self._limits.message_size_max_bytes
-
-    # -- the transport -----------------------------------------------------------------------------------------------
+            return self._config.message_size_max_bytes
 
     def _update_reading(self) -> None:
         """Read from the transport unless requests are blocked; during a FOLLOW until a line ends it."""
         if not self._is_blocked() or (self._following is not None and self._held is None):
-            self._link.resume()
+            self.resume_reading()
         elif self._held is not None or self._parser.has_input:
-            self._link.pause()
+            self.pause_reading()
+
+    # -- the end -----------------------------------------------------------------------------------------------------
+
+    def shutdown(self) -> None:
+        """See `Connection`. A FOLLOW gets its END."""
+        self._held = None
+        self._ending = _Ending.CLOSE
+        if self._following is not None and self._task is not None:
+            self._task.cancel()
+        self._process_requests()
+
+    def _answer_the_rest(self) -> bool:
+        if self._ending is _IN_USE:
+            self._ending = _Ending.EOF
+            if self._following is not None:
+                self._following.finish_at_end()
+                if self._reading_loop.waits and self._task is not None:
+                    self._task.cancel()
+        self._process_requests()
+        return True
+
+    def _dismiss(self, overdue: Overdue) -> None:
+        if self._ending is _IN_USE and not self._is_blocked():
+            reasons = {
+                Overdue.LOGIN: LoginTooSlow(LOGIN_TIME_MAX_S),
+                Overdue.REST: RequestTooSlow(self._config.write_body_timeout_ms),
+                Overdue.REQUEST: IdleTooLong(self._config.idle_timeout_ms),
+            }
+            self._held = Invalid(reasons[overdue])
+            self._ending = _Ending.CLOSE
+            self._process_requests()
 
     def _close_if_done(self) -> None:
         """Close the connection once there is nothing left to answer."""
-        if self._is_blocked() or self._in_flight or self._link.lingers or not self._link.is_open:
+        if self._is_blocked() or self._in_flight or self._lingers or not self._is_open():
             return
-        client_is_done = self._ending is _Ending.EOF
-        if client_is_done:
+        if self._ending is _Ending.EOF:
             unfinished = self._parser.end()
             if isinstance(unfinished, Invalid):
                 self._refuse(unfinished, unfinished.error)
         self._ending = _Ending.CLOSE
         self._output.flush()
-        self._link.close(may_hear=not client_is_done and (self._heard or self._link.paused))
+        self._close()
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
 
     def _check_deadlines(self) -> None:
-        """Every few seconds, dismiss or drop a client that has exceeded a deadline."""
-        if self._link.transport is None:
-            return
-        overdue = self._deadlines.check(self._clock.monotonic(), self._situation())
-        if not self._heard:
-            self._cursor.forget()
-        self._heard = False
-        self._timer = self._loop.call_later(self._limits.check_interval_s, self._check_deadlines)
-        if overdue is Overdue.ANSWERS:
-            self._link.abort()
-        elif overdue is Overdue.REST:
-            self._dismiss(RequestTooSlow(self._limits.body_timeout_ms))
-        elif not self._session.admitted and self._clock.monotonic() - self._came_at >= LOGIN_TIME_MAX_S:
-            self._dismiss(LoginTooSlow(LOGIN_TIME_MAX_S))
-        elif overdue is Overdue.REQUEST:
-            self._dismiss(IdleTooLong(self._limits.idle_timeout_ms))
+        if self._now() - self._heard_at >= self._check_interval_s:
+            self._cursor.forget()  # a silent client holds no messages
+        super()._check_deadlines()
 
-    def _situation(self) -> Situation:
-        return Situation(
-            heard=self._heard,
-            busy=self._task is not None or bool(self._in_flight),
-            stuck=self._output.full,
-            stuck_count=self._output.full_count,
-            begun=not self._link.paused,
-            begun_count=self._parser.begun_count,
-            pending_size=self._parser.pending_size,
-            awaits_body=self._parser.awaits_body,
-        )
+    def _is_busy(self) -> bool:
+        return self._task is not None or bool(self._in_flight)
 
-    def _dismiss(self, error: LogMQError) -> None:
-        """Close the connection with an error, once all earlier requests are answered."""
-        if self._ending is _IN_USE and not self._is_blocked():
-            self._held = Invalid(error)
-            self._ending = _Ending.CLOSE
-            self._process_requests()
+    def _is_admitted(self) -> bool:
+        return self._session.admitted
+
+    def _rest_time_s(self, now: float) -> float:
+        """It counts from the first check that finds the request unfinished."""
+        parser = self._parser
+        if parser.begun_count != self._begun_count:
+            self._begun_count, self._begun_at = parser.begun_count, now
+        if not parser.awaits_body and parser.pending_size <= COMMAND_LINE_SIZE_MAX:
+            return inf  # someone is typing
+        return self._config.write_body_timeout_ms / 1000 + parser.pending_size / _UPLOAD_RATE_MIN
 
 
 async def _wait_for(future: asyncio.Future[None]) -> None:

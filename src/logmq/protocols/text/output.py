@@ -1,4 +1,4 @@
-"""The writing side of a connection: collects answers, writes them in few calls, and notices a slow reader."""
+"""The writing side of a connection: collects answers, and writes them in few calls."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OUTPUT_SIZE = 64 * KIB
 class Output:
     """The answers to one client. Callers check `full` before they produce more; `write` refuses nothing."""
 
-    __slots__ = ("_answers", "_room", "_size", "_transport", "full", "full_count", "written")
+    __slots__ = ("_answers", "_room", "_size", "_transport", "full", "written")
 
     def __init__(self) -> None:
         self._transport: asyncio.Transport | None = None
@@ -22,8 +22,6 @@ class Output:
         self._room: asyncio.Future[None] | None = None
         self.full = False
         """Whether the client has to read before it is sent more."""
-        self.full_count = 0
-        """The number of times that `full` became true."""
         self.written = 0
         """Bytes written in all."""
 
@@ -72,7 +70,6 @@ class Output:
     def pause(self) -> None:
         """The transport's buffer is full."""
         self.full = True
-        self.full_count += 1
 
     def resume(self) -> bool:
         """The client has read enough. Returns whether a task was waiting in `room`."""

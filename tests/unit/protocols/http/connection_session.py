@@ -11,10 +11,10 @@ from tests.unit.protocols.text_session import FakeTransport, ManualTime
 from uvicorn.config import Config as UvicornConfig
 from uvicorn.server import ServerState
 
-from logmq.limits import HTTP_KEEP_ALIVE_S
+from logmq.config import Config
 from logmq.protocols.http.connection.connection import HttpConnection
 
-SLOW_READER_TIMEOUT_S = 60.0
+SLOW_READER_TIMEOUT_S = Config().slow_reader_timeout_ms / 1000
 
 
 class HalfOpenTransport(FakeTransport):
@@ -43,13 +43,10 @@ class HttpConnectionSession:
         self.transport = HalfOpenTransport()
         self.state = ServerState()
         config = UvicornConfig(
-            cast(Any, app), ws="none", lifespan="off", log_config=None, access_log=False, server_header=False,
-            timeout_keep_alive=HTTP_KEEP_ALIVE_S,
-        )  # fmt: skip
-        config.load()
-        self.connection = HttpConnection(
-            config, self.state, self.time.loop, self.time.now_ms, SLOW_READER_TIMEOUT_S, lambda _: None
+            cast(Any, app), ws="none", lifespan="off", log_config=None, access_log=False, server_header=False
         )
+        config.load()
+        self.connection = HttpConnection(config, self.state, Config(), self.time.loop, self.time.now_ms, lambda _: None)
         self.transport.set_protocol(self.connection)
         self.connection.connection_made(self.transport)
 

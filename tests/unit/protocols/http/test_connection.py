@@ -160,6 +160,19 @@ async def test_requests_sent_ahead_are_answered_in_their_order() -> None:
     assert session.transport.reading
 
 
+async def test_a_head_that_the_broker_does_not_read_is_not_slow() -> None:
+    """A request that was sent ahead may be cut where the broker paused."""
+    app = Held()
+    session = HttpConnectionSession(app)
+    last = request("/c")
+    await session.ask(request("/a") + request("/b") + last[:10])
+    assert not session.transport.reading
+    session.time.advance(HTTP_HEAD_TIME_MAX_S * 3)
+    await app.let_go(3)
+    await session.ask(last[10:])
+    assert session.statuses == [200] * 3
+
+
 async def test_a_body_behind_another_request_arrives_in_whole() -> None:
     """Its bytes wait, too."""
     app = Held()

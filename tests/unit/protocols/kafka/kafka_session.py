@@ -139,8 +139,9 @@ class KafkaSession:
         session = security.session("kafka", "127.0.0.1")
         self.connection = KafkaConnection(
             lambda _: Context(cast(Broker, broker), config, clock, "127.0.0.1", 8080, "c" * 22, security, session),
-            request_size_max=config.kafka_request_size_max_bytes,
-            queue_size_max=config.connection_queue_size_bytes,
+            config,
+            loop=asyncio.get_running_loop(),
+            clock=clock,
             intake=intake,
             on_lost=self._on_lost,
         )

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 from tests.security import no_security
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields, until
-from tests.unit.protocols.text_session import LIMITS, FakeTransport
+from tests.unit.protocols.text_session import CONFIG, FakeTransport
 
 from logmq.broker.broker import Broker
 from logmq.broker.consuming.values import TEXT_DECOMPRESSED_SIZE_MAX
@@ -27,7 +27,7 @@ class Nc:
 
     def __init__(self, staged: Stage) -> None:
         self.connection = TextConnection(
-            cast(Broker, staged.broker), LIMITS, no_security(), loop=asyncio.get_running_loop(), clock=staged.clock
+            cast(Broker, staged.broker), CONFIG, no_security(), loop=asyncio.get_running_loop(), clock=staged.clock
         )
         self.transport = FakeTransport(self.connection)
         self.connection.connection_made(self.transport)

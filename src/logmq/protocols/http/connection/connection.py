@@ -1,8 +1,7 @@
 """One HTTP connection: uvicorn's protocol, with limits on what a client may send and on how it may leave.
 
     first byte of a request -> head complete       within HTTP_HEAD_TIME_MAX_S, with limits on bytes and headers
-    answer complete -> first byte of the next      within HTTP_KEEP_ALIVE_S (uvicorn's timer)
-    answer written -> read by the client           some of it within each `slow_reader_timeout_ms`
+    answer complete -> first byte of the next      within HTTP_KEEP_ALIVE_S, instead of `idle_timeout_ms`
 
 Requests are parsed a few kilobytes at a time, and parsing pauses while one is queued: a client that sends thousands at
 once has bytes waiting, not requests. Bytes that cannot be parsed are answered in turn, after earlier requests, and end
@@ -17,24 +16,28 @@ from collections.abc import Callable
 from email.utils import formatdate
 from functools import partial
 from http import HTTPStatus
+from math import inf
 from typing import Any, cast
 
 import httptools
 import msgspec
-from uvicorn.config import Config
+from uvicorn.config import Config as UvicornConfig
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
+from logmq.config import Config
 from logmq.limits import (
     HTTP_FEED_SIZE,
     HTTP_HALF_CLOSED_S,
     HTTP_HEAD_SIZE_MAX,
     HTTP_HEAD_TIME_MAX_S,
     HTTP_HEADER_COUNT_MAX,
+    HTTP_KEEP_ALIVE_S,
     HTTP_LINGER_S,
     HTTP_URL_SIZE_MAX,
 )
 from logmq.protocols.client_identity import own_address, principal_of
+from logmq.protocols.connection import Connection, Overdue
 from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.heads import authority_of, check_head, has_body, without_upgrade
 from logmq.protocols.http.connection.output import EXTENSION, Output
@@ -50,30 +53,30 @@ from logmq.protocols.http.problems import (
     WrongVersion,
     problem_of,
 )
-from logmq.protocols.link import Link
 
 _log = logging.getLogger(__name__)
 
 
-class HttpConnection(HttpToolsProtocol):
+class HttpConnection(Connection, HttpToolsProtocol):  # type: ignore[misc]  # uvicorn's eof_received returns nothing
     """Parses requests and runs the application for one after another."""
+
+    LINGER_S = HTTP_LINGER_S
 
     flow: Flow
 
     def __init__(
         self,
-        config: Config,
+        uvicorn: UvicornConfig,
         state: ServerState,
+        config: Config,
         loop: asyncio.AbstractEventLoop,
         now_ms: Callable[[], int],
-        slow_reader_timeout_s: float,
         on_lost: Callable[[asyncio.BaseProtocol], None],
     ) -> None:
-        super().__init__(config, state, {}, loop)
-        self._on_lost = on_lost
+        Connection.__init__(self, config, loop, loop.time, on_lost)
+        HttpToolsProtocol.__init__(self, uvicorn, state, {}, loop)
+        self._idle_timeout_s = HTTP_KEEP_ALIVE_S
         self._now_ms = now_ms
-        self._slow_reader_timeout_s = slow_reader_timeout_s
-        self._link = Link(loop, linger_s=HTTP_LINGER_S)
         self._certificate: str | None = None
         """The subject of the client's certificate."""
         self._in_head = True
@@ -89,96 +92,59 @@ class HttpConnection(HttpToolsProtocol):
         self._task: asyncio.Task[None] | None = None
         self._refusal: RequestProblem | None = None
         """The answer, in its turn, to the bytes after the last request."""
-        self._half_closed = False
-        self._head_timer: asyncio.TimerHandle | None = None
-        self._leave_timer: asyncio.TimerHandle | None = None
 
-    # -- the connection ----------------------------------------------------------------------------------------------
+    # -- called by the transport and the server ----------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take over a transport whose first bytes have already been received."""
         super().connection_made(transport)
-        self._link.open(transport, self._slow_reader_timeout_s)
-        self.flow = Flow(transport)
+        HttpToolsProtocol.connection_made(self, self.transport)
+        self.flow = Flow(self)
         self._certificate = principal_of(transport)
         if self.server is not None:
             self.server = own_address(self.server)
-        self._begin_head()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The client has gone, or was disconnected."""
+        """Tell the running request, too."""
         self._unfed = b""
-        self._let_go()
         if self._running is not None and not self._running.response_complete:
             self._disconnect(self._running)
+        HttpToolsProtocol.connection_lost(self, exc)
         super().connection_lost(exc)
-        self._on_lost(self)
-
-    def _let_go(self) -> None:
-        """The transport is gone, or another protocol's."""
-        self._unset_keepalive_if_required()
-        self._link.lost()
-        for timer in (self._head_timer, self._leave_timer):
-            if timer is not None:
-                timer.cancel()
 
     def data_received(self, data: bytes) -> None:
         """Receive some bytes, of one request or of several."""
-        if self._refusal is not None or self._link.lingers:
+        if self._refusal is not None or self._lingers:
             return
+        self._heard_at = self._now()
         if self._unfed:
             self._unfed += data  # at most what was in transit when reading was paused
         else:
-            self._take(data)
+            self._feed(data)
 
-    def eof_received(self) -> bool:  # type: ignore[override]
-        """The client has closed its side. Its request is still answered, if it still reads.
+    def pause_writing(self) -> None:
+        """Let the answer wait."""
+        super().pause_writing()
+        self.flow.pause_writing()
 
-        It may also have gone: a half-closed connection and a closed one look alike until something is written. A client
-        that closes its side of a stream with nothing left to read has gone.
-        """
-        running = self._running
-        if self._link.lingers or running is None or running.response_complete or running.more_body:
-            return False
-        if running.response_started and not self.transport.get_write_buffer_size():
-            return False
-        self._half_closed = True
-        self._leave_timer = self.loop.call_later(HTTP_HALF_CLOSED_S, self._leave)
-        return True
-
-    def _leave(self) -> None:
-        """Drop a half-closed connection whose client no longer reads."""
-        if self.transport.get_write_buffer_size():
-            self._leave_timer = self.loop.call_later(HTTP_HALF_CLOSED_S, self._leave)
-        else:
-            self.transport.abort()
+    def resume_writing(self) -> None:
+        """Let the answer go on."""
+        super().resume_writing()
+        self.flow.resume_writing()
 
     def shutdown(self) -> None:
-        """The broker is stopping: finish the current requests."""
-        if self._is_idle:
-            self._close()
-        else:
+        """See `Connection`."""
+        if self._is_busy():
             self.cycle.keep_alive = False
+        else:
+            self._close()
 
     def give_up(self) -> None:
         """The broker can wait no longer: answer the current request with an error."""
         if self._task is not None:
             self._task.cancel()
 
-    @property
-    def _is_idle(self) -> bool:
-        return (self._running is None or self._running.response_complete) and not self.pipeline
-
     # -- parsing -----------------------------------------------------------------------------------------------------
-
-    def _take(self, data: bytes) -> None:
-        self._unset_keepalive_if_required()
-        self._feed(data)
-        if self._is_idle and self._head_timer is None and self._refusal is None and not self.transport.is_closing():
-            self._await_request()  # only empty lines arrived
-
-    def _await_request(self) -> None:
-        self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
 
     def _feed(self, data: bytes) -> None:
         for position in range(0, len(data), HTTP_FEED_SIZE):
@@ -212,8 +178,8 @@ class HttpConnection(HttpToolsProtocol):
         super().on_message_begin()
         output = Output(self.transport, self.flow.drain)
         cast(Any, self.scope)["extensions"] = {EXTENSION: output, PEER: self._certificate}
-        if self._head_timer is None:
-            self._begin_head()
+        if not self._in_head:
+            self._begun_at = self._now()
         self._told = self._in_head = True
         self._head_size = 0
 
@@ -234,7 +200,6 @@ class HttpConnection(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         """See uvicorn."""
-        self._end_head()
         self._in_head = False
         if self.parser.should_upgrade() and not self._should_upgrade() and self.parser.get_method() != b"CONNECT":
             return  # it is parsed again, see `_upgrade`
@@ -245,7 +210,7 @@ class HttpConnection(HttpToolsProtocol):
         self._set_date()
         super().on_headers_complete()
         if not self.parser.should_upgrade():
-            turn = Turn(self.transport, partial(self._end_answer, self.cycle))
+            turn = Turn(self.transport, self._close)
             self.cycle.transport = cast(asyncio.Transport, turn)
             if self.scope["http_version"] == "1.0":
                 speak_http_1_0(self.cycle)
@@ -275,7 +240,7 @@ class HttpConnection(HttpToolsProtocol):
             return self._parse(head) and (not rest or self._parse(rest))
         if has_body(self.headers):
             self._refuse(MalformedRequest("the handshake of a WebSocket has no body"))
-        elif self._is_idle:
+        elif not self._is_busy():
             self._let_go()
             self.handle_websocket_upgrade()
             cast(SocketConnection, self.transport.get_protocol()).on_lost = self._on_lost
@@ -288,14 +253,6 @@ class HttpConnection(HttpToolsProtocol):
         self._head_size += size
         if self._head_size > HTTP_HEAD_SIZE_MAX:
             raise _HEAD_TOO_LARGE
-
-    def _begin_head(self) -> None:
-        self._head_timer = self.loop.call_later(HTTP_HEAD_TIME_MAX_S, self._refuse, _HEAD_TOO_SLOW)
-
-    def _end_head(self) -> None:
-        if self._head_timer is not None:
-            self._head_timer.cancel()
-            self._head_timer = None
 
     # -- answering ---------------------------------------------------------------------------------------------------
 
@@ -314,37 +271,27 @@ class HttpConnection(HttpToolsProtocol):
 
     def on_response_complete(self) -> None:
         """Continue with the next request, or with the bytes after the last one."""
-        if self._link.lingers:
+        if self._lingers or not self._is_open():
             return
-        super().on_response_complete()
-        if self.transport.is_closing():
-            return
+        self._busy_at = self._now()
+        self.flow.resume_reading()
+        if self.pipeline:
+            self._start_asgi_task(*self.pipeline.pop())
         if self._unfed and not self.pipeline:
             rest, self._unfed = self._unfed, b""
             self.flow.release()
-            self._take(rest)
-        if not self._is_idle:
+            self._feed(rest)
+        if self._is_busy():
             return
         if self._refusal is not None:
             self._write_refusal(self._refusal)
-        elif self._half_closed:
-            self._close()
-
-    def _end_answer(self, cycle: RequestResponseCycle) -> None:
-        """End the connection after an answer that is complete or cannot be completed.
-
-        A client that is still sending gets time to read the answer: closing at once would reset the connection.
-        """
-        if cycle.more_body and cycle.response_complete:
-            self._linger()
-        else:
+        elif self._has_ended:
             self._close()
 
     # -- refusing and leaving ----------------------------------------------------------------------------------------
 
     def _refuse(self, refusal: RequestProblem) -> None:
         """Stop reading; once all earlier requests are answered, say why and close."""
-        self._end_head()
         if self.transport.is_closing() or self._refusal is not None:
             return
         self._refusal = refusal
@@ -356,11 +303,11 @@ class HttpConnection(HttpToolsProtocol):
             else:
                 self._disconnect(broken)
                 if broken.response_started:
-                    self._close()
+                    self._close_transport()  # without lingering, as a stream writes until it learns of it
                 else:
                     self._write_refusal(refusal)
                 return
-        if self._is_idle:
+        if not self._is_busy():
             self._write_refusal(refusal)
 
     def _disconnect(self, cycle: RequestResponseCycle) -> None:
@@ -378,35 +325,43 @@ class HttpConnection(HttpToolsProtocol):
             "x-content-type-options: nosniff\r\nconnection: close\r\n\r\n"
         )
         self.transport.write(head.encode() + body)
-        self._linger()
+        self._close()
 
-    def _linger(self) -> None:
-        """Close our side, and discard the client's bytes for a while or until it closes its own."""
-        self._unset_keepalive_if_required()
-        self._link.close(may_hear=not self._half_closed)
-        if self._link.lingers:
-            self.flow.release()
+    def _answer_the_rest(self) -> bool:
+        """The client may also have gone: a half-closed connection and a closed one look alike until something is
+        written. One that closes its side of a stream with nothing left to read has gone."""
+        running = self._running
+        if running is None or running.response_complete or running.more_body:
+            return False
+        if running.response_started and not self.transport.get_write_buffer_size():
+            return False
+        self.loop.call_later(HTTP_HALF_CLOSED_S, self._leave)
+        return True
 
-    def _close(self) -> None:
-        """Close once the client has read what was written, or is too slow."""
-        self._link.close(may_hear=False)
+    def _leave(self) -> None:
+        """Drop a half-closed connection unless its client is still reading."""
+        if not self._is_gone and self.transport.get_write_buffer_size():
+            self.loop.call_later(HTTP_HALF_CLOSED_S, self._leave)
+        else:
+            self.abort()
 
-    def timeout_keep_alive_handler(self) -> None:
-        """See uvicorn."""
-        if not self.transport.is_closing():
+    def _may_be_sending(self) -> bool:
+        """Clients send a request and wait, so this is known."""
+        return self._refusal is not None or (self.cycle is not None and self.cycle.more_body)
+
+    # -- deadlines ---------------------------------------------------------------------------------------------------
+
+    def _is_busy(self) -> bool:
+        return bool(self.pipeline) or (self._running is not None and not self._running.response_complete)
+
+    def _rest_time_s(self, now: float) -> float:
+        return HTTP_HEAD_TIME_MAX_S if self._in_head else inf
+
+    def _dismiss(self, overdue: Overdue) -> None:
+        if overdue is Overdue.REST:
+            self._refuse(_HEAD_TOO_SLOW)
+        else:
             self._close()
-
-    # -- clients that do not read ------------------------------------------------------------------------------------
-
-    def pause_writing(self) -> None:
-        """The client reads more slowly than the broker writes."""
-        super().pause_writing()
-        self._link.watch_reader()
-
-    def resume_writing(self) -> None:
-        """The client has read most of it."""
-        super().resume_writing()
-        self._link.trust_reader()
 
 
 def _refusal_of(error: httptools.HttpParserError, method: bytes) -> RequestProblem:

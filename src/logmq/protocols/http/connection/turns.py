@@ -15,31 +15,36 @@ from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.httptools_impl import RequestResponseCycle
 
 from logmq.errors import Unavailable
+from logmq.protocols.connection import Connection
 from logmq.protocols.http.problems import answer_error
 
 
 class Flow(FlowControl):
-    """Flow control with a hold on reading that overrides all requests to resume."""
+    """Lets uvicorn pause the connection, with a hold on reading that overrides its requests to resume."""
 
-    def __init__(self, transport: asyncio.Transport) -> None:
-        super().__init__(transport)
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection.transport)
+        self._connection = connection
         self._held = False
 
     def hold(self) -> None:
         """Read nothing until `release`."""
         self._held = True
-        if not self._transport.is_closing():
-            self.pause_reading()
+        self.pause_reading()
 
     def release(self) -> None:
         """Read again."""
         self._held = False
         self.resume_reading()
 
+    def pause_reading(self) -> None:
+        """See uvicorn."""
+        self._connection.pause_reading()
+
     def resume_reading(self) -> None:
         """See uvicorn."""
         if not self._held:
-            super().resume_reading()
+            self._connection.resume_reading()
 
 
 class Turn:

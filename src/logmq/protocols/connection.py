@@ -1,0 +1,262 @@
+"""What the connections of all protocols have in common: pausing, deadlines, draining and closing.
+
+    a client has to                         within                                or it is
+    read some of its waiting answers        `slow_reader_timeout_ms`              dropped
+    log in, if the broker requires it       `LOGIN_TIME_MAX_S`                    dismissed
+    send the rest of what it has begun      what its protocol allows              dismissed
+    send something, if nothing is to do     `idle_timeout_ms`                     dismissed
+
+A dismissed client still gets its answers, and the reason if its protocol has a way to say it. Requests set no timers:
+they note the time, and the connection's one timer looks at it.
+
+Closing a socket with unread input resets the connection, and the client loses answers that it has not read yet
+(RFC 1122, 4.2.2.13). So if it may still be sending, the broker closes its own side first and reads on for a moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from enum import Enum, auto
+from math import inf
+from typing import Any, cast
+
+from logmq.config import Config
+from logmq.limits import LOGIN_TIME_MAX_S
+from logmq.protocols.client_identity import client_name
+
+_log = logging.getLogger(__name__)
+
+_CHECK_INTERVAL_S = 5.0
+"""The longest time between two checks of the deadlines, unless a quarter of a timeout is shorter."""
+
+_SILENCE_S = 1.0
+"""After such a silence, nothing is likely to be on its way from the client."""
+
+
+class Overdue(Enum):
+    """What the broker has waited for too long."""
+
+    LOGIN = auto()
+    REST = auto()
+    """The rest of a request that has begun."""
+    REQUEST = auto()
+    """Anything at all."""
+
+
+class Connection(asyncio.BaseProtocol):
+    """A client's connection, from `connection_made` to `connection_lost`, which calls `on_lost`.
+
+    A protocol sets `_heard_at` when it receives bytes, and implements the methods of the last section. `now` is the
+    monotonic clock of the deadlines.
+    """
+
+    __slots__ = (
+        "_begun_at", "_busy_at", "_came_at", "_check_interval_s", "_has_ended", "_heard_at", "_idle_timeout_s",
+        "_is_gone", "_is_paused", "_is_stuck", "_lingers", "_loop", "_lost", "_now", "_on_lost", "_read_due",
+        "_slow_reader_timeout_s", "_timer", "_unread_size", "transport",
+    )  # fmt: skip
+
+    LINGER_S = 1.0
+    """How long the client may take to close its side. Clients do so as soon as they have read the last answer."""
+
+    transport: asyncio.Transport
+    """Set by `connection_made`."""
+
+    def __init__(
+        self, config: Config, loop: asyncio.AbstractEventLoop, now: Callable[[], float], on_lost: Callable[[Any], None]
+    ) -> None:
+        self._loop = loop
+        self._now = now
+        self._on_lost = on_lost
+        self._is_gone = True
+        """Whether there is no client: not yet, or no longer."""
+        self._is_paused = False
+        """Whether nothing is read from the client."""
+        self._is_stuck = False
+        """Whether the client has to read before it is sent more."""
+        self._has_ended = False
+        """Whether the client has closed its side."""
+        self._lingers = False
+        """Whether everything is answered, and only the client's side is still open."""
+        self._lost: asyncio.Future[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        timeouts_ms = (config.idle_timeout_ms, config.write_body_timeout_ms, config.slow_reader_timeout_ms)
+        self._check_interval_s = min(_CHECK_INTERVAL_S, *(each / 4000 for each in timeouts_ms if each))
+        self._idle_timeout_s = config.idle_timeout_ms / 1000 or inf
+        self._slow_reader_timeout_s = config.slow_reader_timeout_ms / 1000
+        self._came_at = self._heard_at = self._busy_at = self._begun_at = now()
+        self._read_due = inf
+        """By then, less than `_unread_size` bytes must be waiting for the client."""
+        self._unread_size = 0
+
+    # -- called by the transport -------------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start to serve the client."""
+        self.transport = cast(asyncio.Transport, transport)
+        self._is_gone = False
+        self._set_timer(self._check_interval_s, self._check_deadlines)
+
+    def eof_received(self) -> bool:
+        """The client will send no more. Returns whether the transport stays open for answers, which TLS cannot."""
+        self._has_ended = True
+        return not self._lingers and self._answer_the_rest() and self.transport.get_extra_info("sslcontext") is None
+
+    def pause_writing(self) -> None:
+        """The client reads more slowly than it is answered."""
+        self._is_stuck = True
+        self._watch_reader()
+
+    def resume_writing(self) -> None:
+        """The client has read most of its answers. One that is being closed has to read them all."""
+        self._is_stuck = False
+        self._busy_at = self._now()
+        if not self.transport.is_closing():
+            self._read_due = inf
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """The client has gone, or was disconnected."""
+        self._let_go()
+        self._on_lost(self)
+
+    def _let_go(self) -> None:
+        """The transport is gone, or another protocol's."""
+        self._is_gone = True
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._lost is not None and not self._lost.done():
+            self._lost.set_result(None)
+
+    # -- pausing -----------------------------------------------------------------------------------------------------
+
+    def pause_reading(self) -> None:
+        """Read nothing until `resume_reading`."""
+        if not self._is_paused and self._is_open():
+            self._is_paused = True
+            self.transport.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Read again."""
+        if self._is_paused and self._is_open():
+            self._is_paused = False
+            self.transport.resume_reading()
+
+    # -- draining and closing ----------------------------------------------------------------------------------------
+
+    async def drain(self) -> None:
+        """Answer the requests in progress and close; returns when the connection is gone.
+
+        A client that reads slowly can delay this indefinitely: call `abort` after a while.
+        """
+        if not self._is_gone:
+            self._lost = self._lost or self._loop.create_future()
+            self.shutdown()
+            await asyncio.shield(self._lost)
+
+    def abort(self) -> None:
+        """Close the connection at once; answers that the client has not read are lost."""
+        if not self._is_gone:
+            self.transport.abort()
+
+    def _is_open(self) -> bool:
+        return not self._is_gone and not self.transport.is_closing()
+
+    def _close(self) -> None:
+        """Close the connection once the client has what was written."""
+        if self._lingers or self._is_gone:
+            return
+        may_hear = not self._has_ended and (self._is_paused or self._may_be_sending())
+        if may_hear and self._is_open() and self.transport.can_write_eof():
+            self._lingers = True
+            self.transport.write_eof()
+            self.resume_reading()
+            self._set_timer(self.LINGER_S, self._close_transport)
+        else:
+            self._close_transport()
+
+    def _close_transport(self) -> None:
+        self.transport.close()
+        if self.transport.get_write_buffer_size():
+            self._watch_reader()
+            self._set_timer(self._check_interval_s, self._check_deadlines)
+
+    # -- deadlines ---------------------------------------------------------------------------------------------------
+
+    def _set_timer(self, delay_s: float, callback: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(delay_s, callback)
+
+    def _check_deadlines(self) -> None:
+        """Drop or dismiss the client if it has missed a deadline. The next check is no later than the next of them."""
+        now = self._now()
+        if now >= self._read_due:
+            self._check_reader()
+        due, overdue = self._next_deadline(now)
+        waits_s = (each - now for each in (due, self._read_due) if each > now)
+        self._set_timer(min([self._check_interval_s, *waits_s]), self._check_deadlines)
+        if now >= due and self._is_open():
+            self._dismiss(overdue)
+
+    def _next_deadline(self, now: float) -> tuple[float, Overdue]:
+        """The time for which the client waits for the broker does not count against it."""
+        if self._is_stuck or self._is_busy():
+            self._busy_at = now
+        if self._is_paused:
+            self._begun_at = now
+        rest_time_s = self._rest_time_s(now)
+        return min(
+            (self._begun_at + rest_time_s, Overdue.REST),
+            (inf if self._is_admitted() else self._came_at + LOGIN_TIME_MAX_S, Overdue.LOGIN),
+            (max(self._heard_at, self._busy_at) + self._idle_timeout_s, Overdue.REQUEST),
+            key=lambda deadline: deadline[0],
+        )
+
+    def _watch_reader(self) -> None:
+        if self._read_due == inf:
+            self._read_due = self._now() + self._slow_reader_timeout_s
+            self._unread_size = self.transport.get_write_buffer_size()
+
+    def _check_reader(self) -> None:
+        self._read_due = inf
+        unread_size = self.transport.get_write_buffer_size()
+        if 0 < unread_size < self._unread_size:
+            self._watch_reader()
+        elif unread_size:
+            peer = client_name(self.transport.get_extra_info("peername"))
+            _log.info(
+                "dropped a client that does not read its answers", extra={"peer": peer, "waiting_bytes": unread_size}
+            )
+            self.abort()
+
+    # -- what each protocol says -------------------------------------------------------------------------------------
+
+    def shutdown(self) -> None:
+        """The broker is stopping: take no more requests, and `_close` when those in progress are answered."""
+        raise NotImplementedError
+
+    def _answer_the_rest(self) -> bool:
+        """The client has closed its side: `_close` when its requests are answered. False if it is taken for gone."""
+        raise NotImplementedError
+
+    def _dismiss(self, overdue: Overdue) -> None:
+        """`_close` when the requests in progress are answered. Called again by later checks until then."""
+        raise NotImplementedError
+
+    def _is_busy(self) -> bool:
+        """Whether a request is in progress."""
+        raise NotImplementedError
+
+    def _is_admitted(self) -> bool:
+        """Whether the client has logged in, or need not."""
+        return True
+
+    def _rest_time_s(self, now: float) -> float:
+        """How long after `_begun_at` the request that has begun must be whole."""
+        return inf
+
+    def _may_be_sending(self) -> bool:
+        """Whether more bytes may be on their way from the client."""
+        return self._now() - self._heard_at <= _SILENCE_S

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import replace
@@ -21,10 +22,11 @@ from tests.unit.protocols.kafka.kafka_session import batch, produce_fields, unti
 from tests.unit.protocols.text_session import Session
 
 from logmq.config import Config
-from logmq.model import Format
+from logmq.model import Format, TopicPartition
 from logmq.protocols.first_records import ensure_topic
 from logmq.protocols.http.live.conversation import Conversation
 from logmq.protocols.http.routes import API_ROUTES
+from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.sasl import Sasl
 from logmq.security.principals import Principal
 from logmq.security.session import Method
@@ -84,6 +86,62 @@ async def test_kafka(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
         ("topic.create", "done", "User:ANONYMOUS", "kafka", "t"),
         ("quota.alter", "done", "User:ANONYMOUS", "kafka", "alice"),
     ]
+
+
+async def test_kafka_changes_by_partition(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """These APIs report errors only for partitions. A request that was refused in all of them has changed nothing."""
+    config = Config(data_dir=tmp_path, authentication="required", superusers=("root",))
+    topics = ({"name": "t", "partitions": ({"partition_index": 0, "offset": 1},), "partition_indexes": (0,)},)
+    marker = {"producer_id": 7, "producer_epoch": 0, "transaction_result": False, "coordinator_epoch": 0}
+    async with admin_session(tmp_path, config) as client:
+        await client.make("t")
+        await client.put("t", 2)
+        await client.broker.commit_offsets("g", {TopicPartition("t", 0): 1})
+        await client.allow("allow User:eve delete group:g")
+        for user in ("eve", "root"):
+            await client.as_user(user).ask("delete_records", topics=topics, timeout=timedelta(1))
+            await client.as_user(user).ask("offset_delete", group_id="g", topics=topics)
+            await client.as_user(user).ask("write_txn_markers", markers=({**marker, "topics": topics},))
+    assert lines(caplog) == [
+        ("delete_records", "refused", "User:eve", "kafka", None),
+        ("offset_delete", "refused", "User:eve", "kafka", None),
+        ("write_txn_markers", "refused", "User:eve", "kafka", None),
+        ("records.delete", "done", "User:root", "kafka", "t"),
+        ("offsets.delete", "done", "User:root", "kafka", "g"),
+        ("transaction.end", "done", "User:root", "kafka", "7"),
+    ]
+
+
+async def test_kafka_refusals_count_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """Whatever the response calls the field, and in however many places a version could have it."""
+    async with admin_session(tmp_path, Config(data_dir=tmp_path, authentication="required")) as client:
+        eve, topics = client.as_user("eve"), ({"name": "t", "partitions": (0,)},)
+        fields = {"transactional_id": "x", "producer_id": 7, "producer_epoch": 0, "topics": topics}
+        await eve.ask("add_partitions_to_txn", **{f"v3_and_below_{name}": value for name, value in fields.items()})
+        await eve.ask("find_coordinator", 3, key="g", key_type=0)
+        counted = client.broker.metrics.kafka
+        assert [sum(counted[name].errors.values()) for name in ("AddPartitionsToTxn", "FindCoordinator")] == [1, 1]
+    assert [line[:2] for line in lines(caplog)] == [
+        ("add_partitions_to_txn", "refused"),
+        ("find_coordinator", "refused"),
+    ]
+
+
+async def test_kafka_settings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """A group is not taken for the topic of the same name, and the broker's settings never change."""
+    changes = {2: ("x", "retention.ms", 0), 32: ("x", "consumer.session.timeout.ms", 0), 4: ("", "log.dirs", 1)}
+    resources = [
+        {
+            "resource_type": kind,
+            "resource_name": name,
+            "configs": ({"name": key, "config_operation": how, "value": "50000"},),
+        }
+        for kind, (name, key, how) in changes.items()
+    ]
+    async with admin_session(tmp_path) as client:
+        await client.make("x")
+        await client.ask("incremental_alter_configs", resources=resources, validate_only=False)
+    assert [(line[0], line[4]) for line in lines(caplog)] == [("topic.alter", "x"), ("group.alter", "x")]
 
 
 async def test_access_rules(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -277,7 +335,9 @@ async def test_a_topic_that_another_client_made_first(tmp_path: Path, caplog: py
 
 
 def test_every_change_is_audited() -> None:
-    """Each call that changes something has an action."""
+    """Each call that changes something has an action, and so has each API that needs the right to alter or delete."""
+    changing = {api.name for api in APIS.values() if re.search("alter|delete", api.rights.words) and not api.audited}
+    assert changing == {"alter_partition_reassignments", "alter_replica_log_dirs", "elect_leaders"}  # without effect
     kinds = {each.name for each in API_ROUTES}
     reading = {kind for kind in kinds if kind.startswith("GET ")}
     producing = {each.name for each in API_ROUTES if each.quota == "produce"}

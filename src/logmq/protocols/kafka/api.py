@@ -28,8 +28,8 @@ class Audited(NamedTuple):
     """What the audit log says of an API: the action, and where the response tells what was done."""
 
     action: str
-    items: str
-    """The list in the response."""
+    items: str | None
+    """The list in the response; None if the response is the only item. An item may have an `action` of its own."""
     target: str
     """The field of its items that names the target."""
 
@@ -83,7 +83,7 @@ _TABLE = (
     Api(24, "add_partitions_to_txn", 0, 3, 3, needs("write transactional_id", "write topic")),
     Api(25, "add_offsets_to_txn", 0, 4, 3, needs("write transactional_id", "read group")),
     Api(26, "end_txn", 0, 5, 3, needs("write transactional_id")),
-    Api(27, "write_txn_markers", 1, 1, 1, needs("alter cluster")),
+    Api(27, "write_txn_markers", 1, 1, 1, needs("alter cluster"), Audited("transaction.end", "markers", "producer_id")),
     Api(28, "txn_offset_commit", 0, 5, 3, needs("write transactional_id", "read group", "read topic")),
     Api(29, "describe_acls", 1, 3, 2, needs("describe cluster")),
     Api(30, "create_acls", 1, 3, 2, needs("alter cluster"), Audited("acl.change", "results", "rule")),
@@ -101,7 +101,7 @@ _TABLE = (
         Audited("topic.alter", "responses", "resource_name")),
     Api(45, "alter_partition_reassignments", 0, 1, 0, needs("alter cluster")),
     Api(46, "list_partition_reassignments", 0, 0, 0, needs("describe cluster")),
-    Api(47, "offset_delete", 0, 0, 1, needs("delete group", "read topic")),
+    Api(47, "offset_delete", 0, 0, 1, needs("delete group", "read topic"), Audited("offsets.delete", None, "group_id")),
     Api(48, "describe_client_quotas", 0, 1, 1, needs("describe_configs cluster")),
     Api(49, "alter_client_quotas", 0, 1, 1, needs("alter_configs cluster"),
         Audited("quota.alter", "entries", "entity")),

@@ -29,9 +29,18 @@ async def audit_done(key: int, request: Any, fields: Fields, context: Context, p
     if audited is None or getattr(request, "validate_only", False):
         return
     actor = ActorBefore(principal, context.session.address, context.session.protocol)
-    async for item in in_turns(fields[audited.items]):
-        if item.get("error_code", ErrorCode.none) is ErrorCode.none:
-            context.security.audit.done(actor, audited.action, _target(item, audited.target))
+    async for item in in_turns(fields[audited.items] if audited.items else [fields]):
+        action = item.get("action", audited.action)
+        if action is not None and _has_changed(item):
+            context.security.audit.done(actor, action, _target(item, audited.target))
+
+
+def _has_changed(item: Fields) -> bool:
+    """Whether an item has no error; one with topics or partitions, in one of them at least."""
+    if item.get("error_code", ErrorCode.none) is not ErrorCode.none:
+        return False
+    parts = item.get("topics", item.get("partitions"))
+    return parts is None or any(map(_has_changed, parts))
 
 
 def _target(item: Fields, name: str) -> str:

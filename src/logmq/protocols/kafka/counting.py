@@ -47,7 +47,7 @@ def errors_in(fields: Fields) -> Counter[ErrorCode]:
 
 def _errors_in(fields: Fields) -> Iterator[ErrorCode]:
     for name, value in fields.items():
-        if name == "error_code":
+        if name in {"error_code", "partition_error_code"}:
             if value is not ErrorCode.none:
                 yield value
         elif isinstance(value, Mapping):

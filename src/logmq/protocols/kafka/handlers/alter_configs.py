@@ -26,6 +26,9 @@ from logmq.turns import in_turns
 Changes = Mapping[str, str | None]
 """Settings with their new values; with None a setting follows the broker again."""
 
+_ACTIONS = {Resource.TOPIC: "topic.alter", Resource.GROUP: "group.alter"}
+"""For the audit log. The broker's settings never change."""
+
 
 class Alteration(NamedTuple):
     """What an API makes of the settings in a request."""
@@ -59,7 +62,7 @@ async def alter_all(request: Any, context: Context, alteration: Alteration) -> F
                 await _alter_group(resource, request.validate_only, context, alteration)
         except (LogMQError, ApiError) as error:
             return {**asked, **failure(error)}
-        return {**asked, **SUCCESS}
+        return {**asked, **SUCCESS, "action": _ACTIONS.get(resource.resource_type)}
 
     responses = [await one(resource) async for resource in in_turns(request.resources)]
     return {"throttle_time": timedelta(0), "responses": responses}

@@ -29,12 +29,10 @@ _NOWHERE: Fields = {"node_id": -1, "host": "", "port": -1}
 async def handle(request: Any, context: Context) -> Fields:
     """Find the coordinator for one key, from version 4 on for many (KIP-699)."""
     key_type = getattr(request, "key_type", _GROUP)
-    keys = getattr(request, "coordinator_keys", None)
-    found = [
-        await _coordinator(key, key_type, context) async for key in in_turns([request.key] if keys is None else keys)
-    ]
-    response: dict[str, Any] = {"throttle_time": timedelta(0), "coordinators": found}
-    return response if keys is not None else response | found[0]
+    if hasattr(request, "key"):
+        return {"throttle_time": timedelta(0), **await _coordinator(request.key, key_type, context)}
+    found = [await _coordinator(key, key_type, context) async for key in in_turns(request.coordinator_keys)]
+    return {"throttle_time": timedelta(0), "coordinators": found}
 
 
 async def _coordinator(key: str, key_type: int, context: Context) -> dict[str, Any]:

@@ -47,7 +47,7 @@ async def handle(request: Any, context: Context) -> Fields:
             code = codes[TopicPartition(topic.name, one.partition_index)]
             partitions.append({"partition_index": one.partition_index, "error_code": code})
         topics.append({"name": topic.name, "partitions": partitions})
-    return _response(ErrorCode.none, topics)
+    return {**_response(ErrorCode.none, topics), "group_id": request.group_id}
 
 
 def _check(partition: TopicPartition, context: Context) -> ErrorCode:

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import InvalidRule
-from logmq.protocols.kafka.api_error import ApiError
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.acl import Operation, Pattern, Permission, ResourceType, Rule, check_kind
 from logmq.security.principals import Principal

@@ -11,7 +11,7 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from logmq.protocols.kafka.api_error import ApiError
+from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.principals import Principal
 

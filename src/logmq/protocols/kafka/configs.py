@@ -147,24 +147,9 @@ def _broker_configs() -> Iterator[BrokerConfig]:
         ("group.consumer.heartbeat.interval.ms", Type.INT, "consumer_heartbeat_interval_ms"),
         ("group.consumer.session.timeout.ms", Type.INT, "consumer_session_timeout_ms"),
         ("group.initial.rebalance.delay.ms", Type.INT, "group_initial_rebalance_delay_ms"),
-        ("log.cleaner.delete.retention.ms", Type.LONG, "delete_retention_ms"),
-        ("log.cleaner.max.compaction.lag.ms", Type.LONG, "max_compaction_lag_ms"),
-        ("log.cleaner.min.cleanable.ratio", Type.DOUBLE, "min_cleanable_dirty_ratio"),
-        ("log.cleaner.min.compaction.lag.ms", Type.LONG, "min_compaction_lag_ms"),
-        ("log.cleanup.policy", Type.LIST, "cleanup_policy"),
         ("log.dirs", Type.STRING, "data_dir"),
-        ("log.key.encoding", Type.STRING, "key_encoding"),
-        ("log.message.timestamp.after.max.ms", Type.LONG, "message_timestamp_after_max_ms"),
-        ("log.message.timestamp.before.max.ms", Type.LONG, "message_timestamp_before_max_ms"),
-        ("log.message.timestamp.type", Type.STRING, "message_timestamp_type"),
-        ("log.retention.bytes", Type.LONG, "retention_bytes"),
         ("log.retention.check.interval.ms", Type.LONG, "retention_check_interval_ms"),
-        ("log.retention.ms", Type.LONG, "retention_ms"),
-        ("log.roll.ms", Type.LONG, "segment_ms"),
-        ("log.segment.bytes", Type.INT, "segment_size_bytes"),
-        ("log.value.encoding", Type.STRING, "value_encoding"),
         ("max.connections", Type.INT, "connections_max"),
-        ("message.max.bytes", Type.INT, "message_size_max_bytes"),
         ("num.partitions", Type.INT, "partition_count"),
         ("producer.id.expiration.ms", Type.INT, "producer_id_expiration_ms"),
         ("socket.request.max.bytes", Type.INT, "kafka_request_size_max_bytes"),
@@ -182,10 +167,10 @@ def _broker_configs() -> Iterator[BrokerConfig]:
         yield BrokerConfig(name, Type.INT, None, meaning="what clients know this broker by")
     for name in _LISTENERS:
         yield BrokerConfig(name, Type.STRING, None, meaning="where this client reaches the broker")
-    named = {config.broker_name: config for config in TOPIC_CONFIGS.values() if config.setting is None}
-    for broker_name, topic_config in named.items():
-        if broker_name is not None:
-            yield BrokerConfig(broker_name, topic_config.type, None, topic_config.default, topic_config.meaning)
+    for each in TOPIC_CONFIGS.values():
+        if each.broker_name is not None:
+            meaning = each.meaning if each.setting is None else SETTINGS[each.setting].meaning
+            yield BrokerConfig(each.broker_name, each.type, each.setting, each.default, meaning)
 
 
 BROKER_CONFIGS: Mapping[str, BrokerConfig] = {

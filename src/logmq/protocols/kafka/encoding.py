@@ -10,10 +10,11 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import cache
-from typing import Any, TypeAlias, get_args, get_type_hints
+from typing import Any, TypeAlias
 from uuid import UUID
 
-from logmq.protocols.kafka.packing import uvarint
+from logmq.protocols.kafka.packing import count_of, uvarint
+from logmq.protocols.kafka.schemas import Field, fields_of
 
 Fields: TypeAlias = Mapping[str, Any]
 
@@ -37,10 +38,13 @@ _SMALL_COUNT = 300
 _NO_ID = bytes(16)
 _NULL = b"\xff"
 _NOT_NULL = b"\x01"
+_NOT_THROTTLED = timedelta(0)
+"""Quotas apply only to Produce and Fetch, whose responses are packed by hand."""
 
 
 def encode(message_type: Any, fields: Fields) -> bytes:
-    """Encode a message. Fields that its type does not have are left out; those with a default may be missing."""
+    """Encode a message. Fields that its type does not have are left out; those with a default, and the throttle
+    time, may be missing."""
     return _message(message_type)(fields)
 
 
@@ -70,17 +74,15 @@ def _room_after(fields: Fields, room: int) -> int:
 
 @cache
 def _message(message_type: Any) -> Encode:
-    hints = get_type_hints(message_type)
     plain: list[tuple[str, Encode, bytes | None]] = []
     tagged: list[tuple[int, str, Encode, bytes | None]] = []
-    for field in dataclasses.fields(message_type):
-        tag = field.metadata.get("tag")
-        encode_field = _field(field, hints[field.name], message_type.__flexible__, is_tagged=tag is not None)
+    for field in fields_of(message_type):
+        encode_field = _field(field, message_type.__flexible__)
         default = _default(field, encode_field)
-        if tag is None:
+        if field.tag is None:
             plain.append((field.name, encode_field, default))
         else:
-            tagged.append((tag, field.name, encode_field, default))
+            tagged.append((field.tag, field.name, encode_field, default))
 
     def encode_message(fields: Fields) -> bytes:
         if type(fields) is Shared:
@@ -102,9 +104,9 @@ def _message(message_type: Any) -> Encode:
     return encode_message
 
 
-def _default(field: dataclasses.Field[Any], encode_field: Encode) -> bytes | None:
+def _default(field: Field, encode_field: Encode) -> bytes | None:
     """The bytes of a field's default value; None if it has none."""
-    default = field.default
+    default = _NOT_THROTTLED if field.name == "throttle_time" else field.default
     if default is dataclasses.MISSING:
         return None
     return encode_field(dataclasses.asdict(default) if dataclasses.is_dataclass(default) else default)  # type: ignore[arg-type]
@@ -119,26 +121,20 @@ def _tags(tagged: Sequence[tuple[int, str, Encode, bytes | None]], fields: Field
     return uvarint(len(found)) + b"".join(found)
 
 
-def _field(field: dataclasses.Field[Any], hint: Any, flexible: bool, *, is_tagged: bool) -> Encode:
-    options: list[Any] = [hint, *get_args(hint)]
-    options += [inner for option in options for inner in get_args(option)]
-    is_array = any(getattr(option, "__origin__", None) is tuple for option in options)
-    message_type: Any = next((option for option in options if dataclasses.is_dataclass(option)), None)
-    if message_type is None:
-        one = _VALUES.get(field.metadata["kafka_type"]) or _sized(field.metadata["kafka_type"], flexible)
-    else:
-        one = _message(message_type)
-        if not is_array and not is_tagged and type(None) in options:
-            return lambda value: _NULL if value is None else _NOT_NULL + one(value)
-    return _array(one, flexible) if is_array else one
+def _field(field: Field, flexible: bool) -> Encode:
+    one = _message(field.nested) if field.nested else _VALUES.get(field.kind) or _sized(field.kind, flexible)
+    if field.is_array:
+        return _array(one, flexible)
+    if field.nested and field.nullable and field.tag is None:
+        return lambda value: _NULL if value is None else _NOT_NULL + one(value)
+    return one
 
 
 def _array(one: Encode, flexible: bool) -> Encode:
     def encode_array(values: Sequence[Any] | None) -> bytes:
         if values is None:
-            return b"\0" if flexible else _I32(-1)
-        count = uvarint(len(values) + 1) if flexible else _I32(len(values))
-        return count + b"".join([one(value) for value in values])
+            return count_of(-1, flexible)
+        return count_of(len(values), flexible) + b"".join([one(value) for value in values])
 
     return encode_array
 

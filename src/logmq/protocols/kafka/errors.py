@@ -20,6 +20,14 @@ from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord
 
 
+class ApiError(errors.RequestError):
+    """An error that only this protocol has, with its code."""
+
+    def __init__(self, code: ErrorCode, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
 class InvalidRequiredAcks(errors.RequestError):
     """A Produce request has a number of acknowledgements other than none, one or all."""
 
@@ -129,6 +137,8 @@ CODES: Mapping[type[errors.LogMQError], ErrorCode] = {
 
 def code_of(error: errors.LogMQError) -> ErrorCode:
     """The code for an error: that of its class, or of the nearest base class that has one."""
+    if isinstance(error, ApiError):
+        return error.code
     return next(CODES[kind] for kind in type(error).__mro__ if kind in CODES)
 
 

@@ -14,7 +14,7 @@ import struct
 
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import LEADER_EPOCH, Context
-from logmq.protocols.kafka.packing import compact_string, uvarint
+from logmq.protocols.kafka.packing import string_of, uvarint
 
 _I32 = struct.Struct(">i")
 _LEADER = struct.Struct(">ii")
@@ -46,7 +46,7 @@ class LeaderHints:
             return _NO_TAGS
         nodes = [node for node in self._context.nodes if node.node_id in self._leader_ids]
         packed = [
-            _I32.pack(node.node_id) + compact_string(node.host) + _I32.pack(node.port) + _NULL + _NO_TAGS
+            _I32.pack(node.node_id) + string_of(node.host, True) + _I32.pack(node.port) + _NULL + _NO_TAGS
             for node in nodes
         ]
         return _tagged(_ENDPOINTS_TAG, uvarint(len(packed) + 1) + b"".join(packed))

@@ -5,26 +5,21 @@ from __future__ import annotations
 import struct
 
 _I16 = struct.Struct(">h")
+_I32 = struct.Struct(">i")
 _SHORT = [bytes((number,)) for number in range(0x80)]
 
 
-def string(text: str) -> bytes:
-    """A string with a 16-bit length."""
+def count_of(count: int, flexible: bool) -> bytes:
+    """The length of an array or of bytes, -1 for null; plus one as a varint if the version is flexible (KIP-482)."""
+    return uvarint(count + 1) if flexible else _I32.pack(count)
+
+
+def string_of(text: str | None, flexible: bool) -> bytes:
+    """A string or null, with its length in front."""
+    if text is None:
+        return b"\x00" if flexible else b"\xff\xff"
     data = text.encode()
-    return _I16.pack(len(data)) + data
-
-
-def compact_string(text: str) -> bytes:
-    """A string with its length plus one as a varint (KIP-482)."""
-    data = text.encode()
-    return uvarint(len(data) + 1) + data
-
-
-def nullable_string(text: str | None, *, flexible: bool) -> bytes:
-    """A string or null, compact if the version is flexible."""
-    if flexible:
-        return b"\x00" if text is None else compact_string(text)
-    return b"\xff\xff" if text is None else string(text)
+    return (uvarint(len(data) + 1) if flexible else _I16.pack(len(data))) + data
 
 
 def uvarint(number: int) -> bytes:

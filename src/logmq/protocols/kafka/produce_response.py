@@ -24,7 +24,7 @@ from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.errors import code_of
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.leader_hints import LeaderHints
-from logmq.protocols.kafka.packing import compact_string, nullable_string, string, uvarint
+from logmq.protocols.kafka.packing import count_of, string_of
 from logmq.protocols.kafka.plain import reported_offset
 from logmq.protocols.kafka.produce_request import TopicData
 from logmq.storage.engine import Appended, AppendResult
@@ -78,13 +78,11 @@ def parts(frame: Frame, context: Context, topics: Topics, results: list[AppendRe
     """The response in the request's version, with a part for each partition."""
     flexible = frame.version >= _FLEXIBLE
     hints = LeaderHints(context, _LEADER_TAG)
-    yield uvarint(len(topics) + 1) if flexible else _I32.pack(len(topics))
+    yield count_of(len(topics), flexible)
     for topic, outcomes in topics:
-        name, topic_id = topic.name, topic.topic_id
-        count = uvarint(len(outcomes) + 1) if flexible else _I32.pack(len(outcomes))
-        yield (topic_id or (compact_string(name) if flexible else string(name))) + count
+        yield (topic.topic_id or string_of(topic.name, flexible)) + count_of(len(outcomes), flexible)
         for one in outcomes:
-            yield _pack_partition(frame, context, hints, name, one, _result(one, results))
+            yield _pack_partition(frame, context, hints, topic.name, one, _result(one, results))
         if flexible:
             yield b"\x00"
     bucket = context.session.rates.produce
@@ -128,15 +126,14 @@ def _pack_partition(
     if version >= _HINTS_SINCE and isinstance(result, NotLeader):
         tags = hints.of_partition(TopicPartition(name, outcome.partition_index))
     flexible = version >= _FLEXIBLE
-    reason = nullable_string(str(result), flexible=flexible)
+    reason = string_of(str(result), flexible)
     return fixed + _pack_faults(outcome.faults, reason, flexible=flexible) + reason + (tags if flexible else b"")
 
 
 def _pack_faults(faults: Sequence[int], reason: bytes, *, flexible: bool) -> bytes:
     """The array of record errors. Only the first has a reason: librdkafka shows no other, and one is enough."""
     tags = b"\x00" if flexible else b""
-    nothing = nullable_string(None, flexible=flexible)
-    count = uvarint(len(faults) + 1) if flexible else _I32.pack(len(faults))
-    return count + b"".join(
+    nothing = string_of(None, flexible)
+    return count_of(len(faults), flexible) + b"".join(
         [_I32.pack(position) + (nothing if number else reason) + tags for number, position in enumerate(faults)]
     )

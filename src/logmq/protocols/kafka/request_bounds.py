@@ -6,13 +6,13 @@ process. This module walks through the request by kio's schema without decoding 
 
 from __future__ import annotations
 
-import dataclasses
 import struct
 from functools import cache
-from typing import Any, NamedTuple, get_args, get_type_hints
+from typing import Any, NamedTuple
 
 from logmq.limits import KAFKA_REQUEST_ITEMS_MAX
 from logmq.protocols.kafka.framing import BadFrame, uvarint_at
+from logmq.protocols.kafka.schemas import Field, fields_of
 
 _I16 = struct.Struct(">h")
 _I32 = struct.Struct(">i")
@@ -26,13 +26,11 @@ _LENGTHS = {"string": _I16, "bytes": _I32, "records": _I32}
 class Step(NamedTuple):
     """One field, perhaps an array: of a fixed size, with a length in front of it, or a nested message."""
 
-    is_array: bool
+    field: Field
     fixed_size: int
     length: struct.Struct | None
     nested: Plan | None
     size_min: int
-    nullable: bool = False
-    """Only for a nested message outside an array: a byte in front of it is negative if it is null."""
 
 
 class Plan(NamedTuple):
@@ -82,9 +80,11 @@ def _walk(plan: Plan, data: bytes, position: int, items: _Items) -> int:
 
 
 def _walk_field(step: Step, flexible: bool, data: bytes, position: int, items: _Items) -> int:
-    if not step.is_array:
+    if not step.field.is_array:
         return _walk_one(step, flexible, data, position, items)
     count, position = _length(_I32, flexible, data, position)
+    if count < 0 and not step.field.nullable:  # kio would decode it as None
+        raise BadFrame(f"{step.field.name} is null")
     if count * step.size_min > len(data) - position:
         raise BadFrame(f"an array of {count} items reaches beyond its request")
     items.add(max(count, 0))
@@ -97,7 +97,7 @@ def _walk_field(step: Step, flexible: bool, data: bytes, position: int, items: _
 
 def _walk_one(step: Step, flexible: bool, data: bytes, position: int, items: _Items) -> int:
     if step.nested is not None:
-        if step.nullable:
+        if step.field.nullable and not step.field.is_array:  # a byte in front of it is negative if it is null
             position += 1
             if data[position - 1] >= 0x80:
                 return position
@@ -120,30 +120,18 @@ def _length(fixed: struct.Struct, flexible: bool, data: bytes, position: int) ->
 @cache
 def _plan(message_type: Any) -> Plan:
     flexible = bool(message_type.__flexible__)
-    hints = get_type_hints(message_type)
-    steps: list[Step] = []
-    tagged: dict[int, Step] = {}
-    for field in dataclasses.fields(message_type):
-        step = _step(field, hints[field.name], flexible)
-        if "tag" in field.metadata:
-            tagged[field.metadata["tag"]] = step
-        else:
-            steps.append(step)
-    size_min = sum((1 if flexible else 4) if step.is_array else step.size_min for step in steps) + flexible
+    fields = fields_of(message_type)
+    steps = [_step(field, flexible) for field in fields if field.tag is None]
+    tagged = {field.tag: _step(field, flexible) for field in fields if field.tag is not None}
+    size_min = sum((1 if flexible else 4) if step.field.is_array else step.size_min for step in steps) + flexible
     return Plan(flexible, tuple(steps), tagged, max(1, size_min))
 
 
-def _step(field: dataclasses.Field[Any], hint: Any, flexible: bool) -> Step:
-    options: list[Any] = [hint, *get_args(hint)]
-    options += [inner for option in options for inner in get_args(option)]
-    is_array = any(getattr(option, "__origin__", None) is tuple for option in options)
-    message_type: Any = next((option for option in options if dataclasses.is_dataclass(option)), None)
-    if message_type is not None:
-        nested = _plan(message_type)
-        nullable = not is_array and type(None) in options
-        return Step(is_array, 0, None, nested, 1 if nullable else nested.size_min, nullable)
-    kind = field.metadata["kafka_type"]
-    length = _LENGTHS.get(kind)
+def _step(field: Field, flexible: bool) -> Step:
+    if field.nested is not None:
+        nested = _plan(field.nested)
+        return Step(field, 0, None, nested, 1 if field.nullable and not field.is_array else nested.size_min)
+    length = _LENGTHS.get(field.kind)
     if length is not None:
-        return Step(is_array, 0, length, None, 1 if flexible else length.size)
-    return Step(is_array, _FIXED_SIZES[kind], None, None, _FIXED_SIZES[kind])
+        return Step(field, 0, length, None, 1 if flexible else length.size)
+    return Step(field, _FIXED_SIZES[field.kind], None, None, _FIXED_SIZES[field.kind])

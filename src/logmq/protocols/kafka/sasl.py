@@ -12,7 +12,7 @@ from kio.schema.errors import ErrorCode
 from logmq.errors import AuthenticationFailed
 from logmq.limits import SASL_MESSAGE_SIZE_MAX
 from logmq.protocols.kafka.api import API_VERSIONS, SASL_AUTHENTICATE, SASL_HANDSHAKE
-from logmq.protocols.kafka.api_error import ApiError
+from logmq.protocols.kafka.errors import ApiError
 from logmq.security.authenticator import Authenticator, ScramConversation
 from logmq.security.credentials import Mechanism
 from logmq.security.principals import Principal

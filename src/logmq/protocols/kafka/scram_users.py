@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from kio.schema.errors import ErrorCode
 
 from logmq.limits import PASSWORD_ITERATIONS, PASSWORD_ITERATIONS_MIN, SALT_SIZE_MIN
-from logmq.protocols.kafka.api_error import ApiError
+from logmq.protocols.kafka.errors import ApiError
 from logmq.security.credentials import Mechanism
 
 NUMBERS: Mapping[Mechanism, int] = {Mechanism.SHA_256: 1, Mechanism.SHA_512: 2}

@@ -55,8 +55,3 @@ class TopicNames:
             return self._broker.topics.get(name).log_ids[0] == log_id
         except LogMQError:
             return False
-
-
-def name_of(wanted: UUID, broker: Broker) -> str | None:
-    """The name of the topic with this id; None if there is none."""
-    return TopicNames(broker).find(wanted)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -28,4 +27,4 @@ async def handle(request: Any, context: Context) -> Fields:
         await context.broker.transactions.of(id).add(id, producer, groups=(check_group_name(group),))
     except LogMQError as error:
         code = transaction_code(error, request, _FENCED_SINCE)
-    return {"throttle_time": timedelta(0), "error_code": code}
+    return {"error_code": code}

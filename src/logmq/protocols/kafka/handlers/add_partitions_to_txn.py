@@ -5,7 +5,6 @@ Clients since Kafka 4 leave it out: the first records add their partition (produ
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -42,7 +41,7 @@ async def handle(request: Any, context: Context) -> Fields:
         }
         async for topic in turns.over(request.v3_and_below_topics)
     ]
-    return {"throttle_time": timedelta(0), "results_by_topic_v3_and_below": topics}
+    return {"results_by_topic_v3_and_below": topics}
 
 
 def _refuse(partition: TopicPartition, context: Context) -> ErrorCode:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure, too_many
 from logmq.protocols.kafka.client_quotas import ENTITY_TYPES, change_of, user_of
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -24,7 +24,7 @@ async def handle(request: Any, context: Context) -> Fields:
         await _one(entry, _key(entry) in twice, number, request.validate_only, context)
         async for number, entry in in_turns(enumerate(request.entries))
     ]
-    return {"throttle_time": timedelta(0), "entries": entries}
+    return {"entries": entries}
 
 
 async def _one(entry: Any, twice: bool, number: int, validate_only: bool, context: Context) -> Fields:
@@ -39,7 +39,7 @@ async def _one(entry: Any, twice: bool, number: int, validate_only: bool, contex
         context.security.quotas.check(principal, change)
         if not validate_only:
             await context.security.quotas.change({principal: change})
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return {**failure(error), "entity": entity}
     return {**SUCCESS, "entity": entity}
 

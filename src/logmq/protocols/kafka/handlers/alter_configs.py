@@ -6,7 +6,6 @@ IncrementalAlterConfigs has replaced it in newer clients. Source: KIP-133.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from datetime import timedelta
 from typing import Any, NamedTuple
 
 from kio.schema.errors import ErrorCode
@@ -15,10 +14,11 @@ from logmq.broker.topics import DEFAULT
 from logmq.config.ignored_settings import parse_overrides
 from logmq.errors import InternalTopic, LogMQError, shown
 from logmq.model import Topic
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure, repeated
 from logmq.protocols.kafka.configs import Resource
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.handlers.describe_configs import check_broker, unknown_resource
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure, repeated
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -60,12 +60,12 @@ async def alter_all(request: Any, context: Context, alteration: Alteration) -> F
                 await _alter_topic(resource, request.validate_only, context, alteration)
             elif resource.resource_type == Resource.GROUP:
                 await _alter_group(resource, request.validate_only, context, alteration)
-        except (LogMQError, ApiError) as error:
+        except LogMQError as error:
             return {**asked, **failure(error)}
         return {**asked, **SUCCESS, "action": _ACTIONS.get(resource.resource_type)}
 
     responses = [await one(resource) async for resource in in_turns(request.resources)]
-    return {"throttle_time": timedelta(0), "responses": responses}
+    return {"responses": responses}
 
 
 async def _alter_topic(resource: Any, validate_only: bool, context: Context, alteration: Alteration) -> None:

@@ -6,15 +6,15 @@ on the broker that it was saved from.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
@@ -22,7 +22,7 @@ from logmq.turns import Turns
 
 async def handle(request: Any, context: Context) -> Fields:
     """Check the assignment of each partition."""
-    response = {"throttle_time": timedelta(0), "allow_replication_factor_change": True}
+    response = {"allow_replication_factor_change": True}
     try:
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
     except LogMQError as error:
@@ -41,7 +41,7 @@ def _one(partition: TopicPartition, replicas: tuple[int, ...] | None, context: C
     try:
         context.broker.topics.check_partition(partition)
         _check(partition, replicas, context)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return {"partition_index": partition.index, **failure(error)}
     return {"partition_index": partition.index, **SUCCESS}
 

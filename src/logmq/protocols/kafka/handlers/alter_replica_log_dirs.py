@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -28,7 +27,7 @@ async def handle(request: Any, context: Context) -> Fields:
                 code = _code(TopicPartition(topic.name, index), wanted.path == directory, context)
                 by_topic.setdefault(topic.name, []).append({"partition_index": index, "error_code": code})
     results = [{"topic_name": name, "partitions": partitions} for name, partitions in by_topic.items()]
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}
 
 
 def _code(partition: TopicPartition, is_ours: bool, context: Context) -> ErrorCode:

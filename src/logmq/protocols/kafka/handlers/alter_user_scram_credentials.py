@@ -6,15 +6,15 @@ Clients send salted passwords, never the passwords themselves. If one item for a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure, too_many
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.scram_users import check_made, mechanism_of
 from logmq.security.access import Operation, ResourceType
@@ -36,7 +36,7 @@ async def handle(request: Any, context: Context) -> Fields:
     results = [
         await _alter(name, items, context, name in twice, crowded) async for name, items in in_turns(by_name.items())
     ]
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}
 
 
 async def _alter(name: str, items: Sequence[Any], context: Context, twice: bool, crowded: bool) -> Fields:
@@ -49,7 +49,7 @@ async def _alter(name: str, items: Sequence[Any], context: Context, twice: bool,
         puts = [_credential(item) for item in items if hasattr(item, "salt")]  # the others are to be deleted
         removals = [mechanism_of(item.mechanism) for item in items if not hasattr(item, "salt")]
         await context.security.users.alter_credentials(name, puts, removals)
-    except (ApiError, LogMQError) as error:
+    except LogMQError as error:
         return {"user": name, **failure(error)}
     return {"user": name, **SUCCESS}
 

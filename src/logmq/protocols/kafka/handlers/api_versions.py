@@ -3,7 +3,6 @@ can find a common one."""
 
 from __future__ import annotations
 
-from datetime import timedelta
 from functools import cache
 
 from kio.schema.errors import ErrorCode
@@ -64,4 +63,4 @@ def response(error_code: ErrorCode) -> Fields:
         }
         for api in APIS.values()
     ]
-    return {"error_code": error_code, "api_keys": keys, "throttle_time": timedelta(0)}
+    return {"error_code": error_code, "api_keys": keys}

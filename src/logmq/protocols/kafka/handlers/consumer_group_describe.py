@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -14,7 +13,7 @@ from logmq.protocols.kafka.context import Context
 from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.handlers.consumer_group_heartbeat import topic_partitions
 from logmq.protocols.kafka.handlers.describe_cluster import OPERATIONS_UNKNOWN
-from logmq.protocols.kafka.handlers.describe_groups import with_operations, without_operations
+from logmq.protocols.kafka.handlers.describe_groups import with_operations
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -25,9 +24,10 @@ _OF_CONSUMER_PROTOCOL = 1
 
 async def handle(request: Any, context: Context) -> Fields:
     """Return the groups in the order of the request, each once. Classic groups are not found."""
-    shown = with_operations if request.include_authorized_operations else without_operations
-    groups = [shown(_describe(name, context), context) async for name in in_turns(dict.fromkeys(request.group_ids))]
-    return {"throttle_time": timedelta(0), "groups": groups}
+    groups = [_describe(name, context) async for name in in_turns(dict.fromkeys(request.group_ids))]
+    if request.include_authorized_operations:
+        groups = [with_operations(group, context) async for group in in_turns(groups)]
+    return {"groups": groups}
 
 
 def _describe(name: str, context: Context) -> Fields:

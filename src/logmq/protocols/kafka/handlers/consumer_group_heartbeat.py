@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import uuid
 from collections import defaultdict
-from collections.abc import Coroutine
 from datetime import timedelta
 from operator import attrgetter
 from typing import Any
@@ -34,18 +33,12 @@ HURRY_INTERVAL_MS = 500
 """The heartbeat interval for a member that waits for partitions, which others may give up at any moment."""
 
 
-def handle_frame(frame: Frame, context: Context) -> Coroutine[Any, Any, bytes]:
+async def handle_frame(frame: Frame, context: Context) -> bytes:
     """Process the heartbeat. It needs the whole frame, since the member's client id is in the request's header."""
-    return _heartbeat(frame, context)
+    return await finish(frame, await _heartbeat(await read(frame), frame.version, frame.client_id, context), context)
 
 
-async def _heartbeat(frame: Frame, context: Context) -> bytes:
-    fields = await heartbeat(await read(frame), frame.version, frame.client_id, context)
-    return await finish(frame, fields, context)
-
-
-async def heartbeat(request: Any, version: int, client_id: str, context: Context) -> Fields:
-    """The response's fields."""
+async def _heartbeat(request: Any, version: int, client_id: str, context: Context) -> Fields:
     wrong = _mistake(request, version)
     if wrong is not None:
         return _failure(ErrorCode.invalid_request, wrong)
@@ -126,7 +119,6 @@ def _response(group: str, member_id: str, answer: ConsumerAnswer, context: Conte
         interval_ms = min(interval_ms, HURRY_INTERVAL_MS)
     assigned = answer.assignment
     return {
-        "throttle_time": timedelta(0),
         "error_code": ErrorCode.none,
         "error_message": None,
         "member_id": member_id,
@@ -151,7 +143,6 @@ def topic_partitions(partitions: frozenset[Owned], context: Context) -> list[dic
 
 def _failure(code: ErrorCode, message: str) -> Fields:
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "error_message": message or None,
         "member_id": None,

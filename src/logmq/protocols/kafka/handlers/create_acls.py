@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from logmq.errors import LogMQError
 from logmq.protocols.kafka.acls import check_enforced, rule_of
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.security.acl import Rule
@@ -21,7 +20,7 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         check_enforced(context)
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return _response([failure(error)] * len(judged))
     rules = [each for each in judged if isinstance(each, Rule)]
     failed: dict[Rule, Fields] = {}
@@ -38,12 +37,12 @@ async def handle(request: Any, context: Context) -> Fields:
     )
 
 
-def _rule_or_error(creation: Any) -> Rule | LogMQError | ApiError:
+def _rule_or_error(creation: Any) -> Rule | LogMQError:
     try:
         return rule_of(creation)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return error
 
 
 def _response(results: list[Fields]) -> Fields:
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import InternalTopic, InvalidPartitionCount, LogMQError
 from logmq.limits import PARTITION_COUNT_MAX
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.handlers.create_topics import check_assignment
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -24,7 +24,7 @@ async def handle(request: Any, context: Context) -> Fields:
         await _one(wanted, name in twice, request.validate_only, context)
         async for name, wanted in in_turns(once.items())
     ]
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}
 
 
 async def _one(wanted: Any, twice: bool, validate_only: bool, context: Context) -> Fields:
@@ -35,7 +35,7 @@ async def _one(wanted: Any, twice: bool, validate_only: bool, context: Context) 
         _check(wanted, context)
         if not validate_only:
             await context.broker.topics.alter(wanted.name, partition_count=wanted.count)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return {"name": wanted.name, **failure(error)}
     return {"name": wanted.name, **SUCCESS}
 

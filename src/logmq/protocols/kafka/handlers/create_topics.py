@@ -5,7 +5,6 @@ Source: KIP-4, KIP-464 (-1 for defaults), KIP-525 (new topics are described), KI
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -15,8 +14,9 @@ from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.model import Format
 from logmq.protocols.kafka import configs
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure, too_many
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.topic_ids import NO_ID, topic_id
 from logmq.security.access import Operation, ResourceType
@@ -34,7 +34,7 @@ async def handle(request: Any, context: Context) -> Fields:
         else _refused(wanted, too_many())
         async for number, wanted in in_turns(enumerate(once.values()))
     ]
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 async def _one(wanted: Any, twice: set[str], validate_only: bool, context: Context) -> Fields:
@@ -53,7 +53,7 @@ async def _one(wanted: Any, twice: set[str], validate_only: bool, context: Conte
             )
             made_id, count = topic_id(topic), topic.partition_count
             described = configs.describe_topic(topic, context.config)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return _refused(wanted, error)
     made = {"name": wanted.name, "topic_id": made_id, **SUCCESS}
     if not context.access.may(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, wanted.name):
@@ -61,7 +61,7 @@ async def _one(wanted: Any, twice: set[str], validate_only: bool, context: Conte
     return {**made, "num_partitions": count, "replication_factor": 1, "configs": described}
 
 
-def _refused(wanted: Any, error: LogMQError | ApiError) -> Fields:
+def _refused(wanted: Any, error: LogMQError) -> Fields:
     return {"name": wanted.name, "topic_id": NO_ID, "configs": None, **failure(error)}
 
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from datetime import timedelta
 from functools import cache
 from typing import Any
 
 from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.protocols.kafka.acls import check_enforced, fields_of, filter_of
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure, too_many
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.security.acl import Rule
@@ -27,7 +27,7 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         check_enforced(context)
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return _response([_refused(error)] * len(judged))
     matching = [
         rules.matching(each) if isinstance(each, RuleFilter) else []
@@ -69,9 +69,9 @@ def _result(matching: list[Rule], failed: Mapping[Rule, Fields], shown: Callable
     return {**SUCCESS, "matching_acls": list(map(shown, matching))}
 
 
-def _refused(error: LogMQError | ApiError) -> Fields:
+def _refused(error: LogMQError) -> Fields:
     return {**failure(error), "matching_acls": ()}
 
 
 def _response(results: list[Fields]) -> Fields:
-    return {"throttle_time": timedelta(0), "filter_results": results}
+    return {"filter_results": results}

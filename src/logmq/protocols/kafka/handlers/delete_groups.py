@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from logmq.errors import LogMQError
@@ -16,7 +15,7 @@ from logmq.turns import in_turns
 async def handle(request: Any, context: Context) -> Fields:
     """Delete one group after another. Durability: deleted when this returns."""
     results = [await _delete(name, context) async for name in in_turns(request.groups_names)]
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}
 
 
 async def _delete(name: str, context: Context) -> Fields:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError, OffsetOutOfRange
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.api_error import ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
@@ -27,15 +26,14 @@ async def handle(request: Any, context: Context) -> Fields:
             async for one in turns.over(topic.partitions)
         ]
         topics.append({"name": topic.name, "partitions": partitions})
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 async def _one(partition: TopicPartition, offset: int, context: Context) -> Fields:
     try:
         low_watermark = await _trim(partition, offset, context)
-    except (LogMQError, ApiError) as error:
-        code = failure(error)["error_code"]
-        return {"partition_index": partition.index, "low_watermark": -1, "error_code": code}
+    except LogMQError as error:
+        return {"partition_index": partition.index, "low_watermark": -1, "error_code": code_of(error)}
     return {"partition_index": partition.index, "low_watermark": low_watermark, "error_code": ErrorCode.none}
 
 

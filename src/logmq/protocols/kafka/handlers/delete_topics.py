@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError, TopicNotAuthorized
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.topic_ids import NO_ID, name_of, topic_id
+from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
 
@@ -24,7 +24,7 @@ async def handle(request: Any, context: Context) -> Fields:
     else:
         wanted, twice = await by_key(request.topic_names, lambda name: (name, NO_ID))
     responses = [await _one(*one, one in twice, context) async for one in in_turns(wanted)]
-    return {"throttle_time": timedelta(0), "responses": responses}
+    return {"responses": responses}
 
 
 async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context) -> Fields:
@@ -38,7 +38,7 @@ async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context)
         context.access.require(Operation.DELETE, ResourceType.TOPIC, name)
         topic = context.broker.topics.get(name)
         await context.broker.drop_topic(name)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         if isinstance(error, TopicNotAuthorized) and wanted_id != NO_ID:
             name = None if not context.access.may(Operation.DESCRIBE, ResourceType.TOPIC, name or "") else name
         return {"name": name, "topic_id": wanted_id, **failure(error)}
@@ -46,7 +46,7 @@ async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context)
 
 
 def _named(wanted_id: UUID, context: Context) -> str:
-    name = name_of(wanted_id, context.broker)
+    name = TopicNames(context.broker).find(wanted_id)
     if name is None:
         raise ApiError(ErrorCode.unknown_topic_id, "This server does not host this topic ID.")
     return name

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from itertools import groupby
 from typing import Any
 
 from logmq.errors import LogMQError
 from logmq.protocols.kafka.acls import check_enforced, fields_of, filter_of
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.security.acl import Pattern, Rule
@@ -24,9 +23,9 @@ async def handle(request: Any, context: Context) -> Fields:
         context.access.require(Operation.DESCRIBE, ResourceType.CLUSTER)
         wanted = filter_of(request)
         found = [] if wanted is None else context.security.rules.matching(wanted)
-    except (LogMQError, ApiError) as error:
-        return {"throttle_time": timedelta(0), **failure(error), "resources": ()}
-    return {"throttle_time": timedelta(0), **SUCCESS, "resources": await _by_resource(found)}
+    except LogMQError as error:
+        return {**failure(error), "resources": ()}
+    return {**SUCCESS, "resources": await _by_resource(found)}
 
 
 async def _by_resource(rules: Sequence[Rule]) -> list[Fields]:

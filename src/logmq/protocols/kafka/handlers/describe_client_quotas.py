@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 from msgspec.structs import asdict
 
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure, repeated
 from logmq.protocols.kafka.client_quotas import ENTITY_TYPES, NAMES, USER, entity_of
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure, repeated
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.security.principals import Principal
@@ -28,12 +28,12 @@ async def handle(request: Any, context: Context) -> Fields:
         context.access.require(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER)
         _check(request.components)
         found = context.security.quotas.all()
-    except (LogMQError, ApiError) as error:
-        return {"throttle_time": timedelta(0), **failure(error), "entries": None}
+    except LogMQError as error:
+        return {**failure(error), "entries": None}
     entries = [
         _entry(principal, quota) async for principal, quota in in_turns(found.items()) if _matches(request, principal)
     ]
-    return {"throttle_time": timedelta(0), **SUCCESS, "entries": entries}
+    return {**SUCCESS, "entries": entries}
 
 
 def _check(components: Sequence[Any]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -47,7 +46,6 @@ def _response(
     context: Context, code: ErrorCode, message: str | None, brokers: Sequence[Fields], operations: int
 ) -> Fields:
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "error_message": message,
         "endpoint_type": _BROKERS,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -11,9 +10,10 @@ from logmq.broker.groups.offsets import check_group_name
 from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.protocols.kafka import configs
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure, too_many
 from logmq.protocols.kafka.configs import Detail, Resource
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -26,7 +26,7 @@ async def handle(request: Any, context: Context) -> Fields:
         _one(resource, detail, number < ADMIN_ITEMS_MAX, context)
         async for number, resource in in_turns(enumerate(request.resources))
     ]
-    return {"throttle_time": timedelta(0), "results": results}
+    return {"results": results}
 
 
 def _one(resource: Any, detail: Detail, is_within_limit: bool, context: Context) -> Fields:
@@ -35,7 +35,7 @@ def _one(resource: Any, detail: Detail, is_within_limit: bool, context: Context)
         if not is_within_limit:
             raise too_many()
         return {**asked, **SUCCESS, "configs": _describe(resource, detail, context)}
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return {**asked, **failure(error), "configs": ()}
 
 

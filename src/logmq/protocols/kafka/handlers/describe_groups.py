@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -32,12 +31,7 @@ async def handle(request: Any, context: Context) -> Fields:
         return _or_missing(group) if reports_missing else group
 
     groups = [shown(name) async for name in in_turns(dict.fromkeys(request.groups))]
-    return {"throttle_time": timedelta(0), "groups": groups}
-
-
-def without_operations(group: Fields, _context: Context) -> Fields:
-    """The group as it is, for clients that did not ask for their operations."""
-    return group
+    return {"groups": groups}
 
 
 def _or_missing(group: Fields) -> Fields:

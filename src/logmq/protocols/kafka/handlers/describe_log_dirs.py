@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Iterable, Iterator
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -26,7 +25,7 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.CLUSTER)
     except LogMQError as error:
-        return {"throttle_time": timedelta(0), "error_code": code_of(error), "results": ()}
+        return {"error_code": code_of(error), "results": ()}
     directory = str(context.config.data_dir.absolute())
     total, usable = await asyncio.to_thread(_room, directory)
     result = {
@@ -36,7 +35,7 @@ async def handle(request: Any, context: Context) -> Fields:
         "total_bytes": total,
         "usable_bytes": usable,
     }
-    return {"throttle_time": timedelta(0), "error_code": ErrorCode.none, "results": (result,)}
+    return {"error_code": ErrorCode.none, "results": (result,)}
 
 
 def _room(directory: str) -> tuple[int, int]:

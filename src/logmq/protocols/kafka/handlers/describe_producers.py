@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
@@ -28,7 +28,7 @@ async def handle(request: Any, context: Context) -> Fields:
             async for index in turns.over(topic.partition_indexes)
         ]
         topics.append({"name": topic.name, "partitions": partitions})
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 async def _one(partition: TopicPartition, seen: set[TopicPartition], context: Context) -> Fields:
@@ -40,7 +40,7 @@ async def _one(partition: TopicPartition, seen: set[TopicPartition], context: Co
         context.broker.topics.check_partition(partition)
         context.broker.check_leader(partition)
         producers = await context.broker.records.producers(partition)
-    except (LogMQError, ApiError) as error:
+    except LogMQError as error:
         return {"partition_index": partition.index, "active_producers": (), **failure(error)}
     active = [
         {

@@ -11,8 +11,9 @@ from typing import Any
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, failure
 from logmq.protocols.kafka.context import LEADER_EPOCH, Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.topic_ids import NO_ID
 from logmq.security.access import Operation, ResourceType

@@ -6,7 +6,6 @@ continues.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -57,7 +56,7 @@ def _cursor(cursor: Any) -> tuple[str, int]:
 
 
 def _response(topics: list[Fields], cursor: Fields | None) -> Fields:
-    return {"throttle_time": timedelta(0), "topics": topics, "next_cursor": cursor}
+    return {"topics": topics, "next_cursor": cursor}
 
 
 def _failed(name: str, code: ErrorCode) -> Fields:

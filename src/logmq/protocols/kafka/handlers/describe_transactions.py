@@ -22,7 +22,7 @@ _NEVER = datetime.fromtimestamp(0, UTC)
 async def handle(request: Any, context: Context) -> Fields:
     """Return each id once, in the order of the request."""
     states = [_describe(id, context) async for id in in_turns(dict.fromkeys(request.transactional_ids))]
-    return {"throttle_time": timedelta(0), "transaction_states": states}
+    return {"transaction_states": states}
 
 
 def _describe(id: str, context: Context) -> Fields:

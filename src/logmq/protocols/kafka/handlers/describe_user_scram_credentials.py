@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api_error import SUCCESS, ApiError, by_key, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.items import SUCCESS, by_key, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.scram_users import NUMBERS
 from logmq.security.access import Operation, ResourceType
@@ -21,11 +21,11 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.CLUSTER)
     except LogMQError as error:
-        return {"throttle_time": timedelta(0), "results": (), **failure(error)}
+        return {"results": (), **failure(error)}
     asked, twice = await by_key(request.users or (), lambda one: str(one.name))
     names = asked or [user.name for user in context.security.users.all()]
     results = [_duplicate(name) if name in twice else _describe(name, context) async for name in in_turns(names)]
-    return {"throttle_time": timedelta(0), "results": results, **SUCCESS}
+    return {"results": results, **SUCCESS}
 
 
 def _describe(name: str, context: Context) -> Fields:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.api_error import ApiError, failure
 from logmq.protocols.kafka.context import Context
-from logmq.protocols.kafka.errors import code_of
+from logmq.protocols.kafka.errors import ApiError, code_of
+from logmq.protocols.kafka.items import failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
@@ -22,7 +21,7 @@ async def handle(request: Any, context: Context) -> Fields:
     try:
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
     except LogMQError as error:
-        return {"throttle_time": timedelta(0), "error_code": code_of(error), "replica_election_results": ()}
+        return {"error_code": code_of(error), "replica_election_results": ()}
     topics, turns = [], Turns()
     for topic in request.topic_partitions or ():
         partitions = [
@@ -30,7 +29,7 @@ async def handle(request: Any, context: Context) -> Fields:
             async for index in turns.over(topic.partitions)
         ]
         topics.append({"topic": topic.topic, "partition_result": partitions})
-    return {"throttle_time": timedelta(0), "error_code": ErrorCode.none, "replica_election_results": topics}
+    return {"error_code": ErrorCode.none, "replica_election_results": topics}
 
 
 def _result(partition: TopicPartition, context: Context) -> Fields:

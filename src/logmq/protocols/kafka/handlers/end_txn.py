@@ -6,7 +6,6 @@ its next transaction. Source: KIP-98, KIP-890.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -33,7 +32,6 @@ async def handle(request: Any, context: Context) -> Fields:
     except LogMQError as error:
         code, producer = transaction_code(error, request, _FENCED_SINCE), NOBODY
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "producer_id": producer.producer_id,
         "producer_epoch": producer.epoch,

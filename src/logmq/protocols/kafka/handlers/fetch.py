@@ -35,7 +35,7 @@ from logmq.protocols.kafka.framing import Frame, response_header
 from logmq.protocols.kafka.leader_hints import LeaderHints
 from logmq.protocols.kafka.messages import read_request
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
-from logmq.protocols.kafka.packing import compact_string, string, uvarint
+from logmq.protocols.kafka.packing import count_of, string_of
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames
 from logmq.records import batches
@@ -270,13 +270,13 @@ def _pack(
     parts = [b"", _I32.pack(throttle_time_ms)]
     if version >= 7:
         parts += (_I16.pack(code.value), _I32.pack(_NO_SESSION))
-    parts.append(_count(len(topics), flexible))
+    parts.append(count_of(len(topics), flexible))
     for topic in topics:
         if version >= _IDS_SINCE:
             parts.append((topic.topic_id or NO_ID).bytes)
         else:
-            parts.append(compact_string(topic.topic) if flexible else string(topic.topic))
-        parts.append(_count(len(topic.partitions), flexible))
+            parts.append(string_of(topic.topic, flexible))
+        parts.append(count_of(len(topic.partitions), flexible))
         for one in topic.partitions:
             _pack_partition(parts, version, one.partition, next(fetched))
         if flexible:
@@ -293,11 +293,11 @@ def _pack_partition(parts: list[bytes], version: int, index: int, fetched: Fetch
         index, code.value, bounds.high_watermark, bounds.last_stable_offset, bounds.log_start_offset
     )
     parts.append(fixed if version >= 5 else fixed[:-8])
-    parts.append(_count(len(aborted), flexible))
+    parts.append(count_of(len(aborted), flexible))
     parts += [_ABORTED.pack(*one[:2]) + (b"\x00" if flexible else b"") for one in aborted]
     if version >= 11:
         parts.append(_I32.pack(-1))  # preferred read replica
-    parts.append(_count(len(records), flexible))
+    parts.append(count_of(len(records), flexible))
     parts.append(records)
     if flexible:
         parts.append(tags)
@@ -315,7 +315,3 @@ def _gathered(frame: Frame, parts: list[bytes]) -> list[bytes]:
             gathered += (b"".join(small), part)
             small = []
     return [*gathered, b"".join(small)]
-
-
-def _count(count: int, flexible: bool) -> bytes:
-    return uvarint(count + 1) if flexible else _I32.pack(count)

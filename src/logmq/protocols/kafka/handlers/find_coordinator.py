@@ -7,7 +7,6 @@ A client that asks for a group will probably join it: see `ExpectedMembers`.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -30,9 +29,9 @@ async def handle(request: Any, context: Context) -> Fields:
     """Find the coordinator for one key, from version 4 on for many (KIP-699)."""
     key_type = getattr(request, "key_type", _GROUP)
     if hasattr(request, "key"):
-        return {"throttle_time": timedelta(0), **await _coordinator(request.key, key_type, context)}
+        return {**await _coordinator(request.key, key_type, context)}
     found = [await _coordinator(key, key_type, context) async for key in in_turns(request.coordinator_keys)]
-    return {"throttle_time": timedelta(0), "coordinators": found}
+    return {"coordinators": found}
 
 
 async def _coordinator(key: str, key_type: int, context: Context) -> dict[str, Any]:

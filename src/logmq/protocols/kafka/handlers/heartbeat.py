@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from logmq.broker.groups.classic.member import Caller
@@ -21,4 +20,4 @@ def handle(request: Any, context: Context) -> Fields:
         code = refusal_code(context.broker.groups.heartbeat(request.group_id, caller, request.generation_id))
     except LogMQError as error:
         code = group_code(error)
-    return {"throttle_time": timedelta(0), "error_code": code}
+    return {"error_code": code}

@@ -14,9 +14,9 @@ from kio.schema.errors import ErrorCode
 from logmq.config.ignored_settings import check_names
 from logmq.errors import shown
 from logmq.model import Topic
-from logmq.protocols.kafka.api_error import ApiError
 from logmq.protocols.kafka.configs import TOPIC_CONFIGS, Type, value_of
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.handlers.alter_configs import Alteration, Changes, alter_all
 from logmq.protocols.kafka.messages import Fields
 

@@ -56,7 +56,6 @@ def _check(transactional_id: str | None, context: Context) -> None:
 
 def _response(code: ErrorCode, producer: Identity) -> Fields:
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "producer_id": producer.producer_id,
         "producer_epoch": producer.epoch,

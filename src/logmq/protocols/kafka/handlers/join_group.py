@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Coroutine
 from datetime import timedelta
 from typing import Any
 
@@ -27,21 +26,12 @@ _CLIENT_ID_SHOWN = 100
 """The number of characters of the client id in a member id, by which people recognise members."""
 
 
-def handle_frame(frame: Frame, context: Context) -> Coroutine[Any, Any, bytes]:
-    """Join a group. This needs the whole frame, since the member's client id is in the request's header.
-
-    Raises: MalformedRequest.
-    """
-    return _join(frame, context)
+async def handle_frame(frame: Frame, context: Context) -> bytes:
+    """Join a group. This needs the whole frame, since the member's client id is in the request's header."""
+    return await finish(frame, await _join(await read(frame), frame.version, frame.client_id, context), context)
 
 
-async def _join(frame: Frame, context: Context) -> bytes:
-    fields = await join(await read(frame), frame.version, frame.client_id, context)
-    return await finish(frame, fields, context)
-
-
-async def join(request: Any, version: int, client_id: str, context: Context) -> Fields:
-    """The response's fields."""
+async def _join(request: Any, version: int, client_id: str, context: Context) -> Fields:
     instance_id = getattr(request, "group_instance_id", None)
     if instance_id is not None and not 0 < len(instance_id) <= GROUP_NAME_SIZE_MAX:
         return _response(version, JoinAnswer(request.member_id), ErrorCode.invalid_request)
@@ -81,7 +71,6 @@ def _response(version: int, answer: JoinAnswer, code: ErrorCode) -> Fields:
     # This refusal must include the id to join again with.
     assert answer.refusal is not Refusal.MEMBER_ID_REQUIRED or answer.member_id
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "generation_id": answer.generation,
         "protocol_type": answer.protocol_type,

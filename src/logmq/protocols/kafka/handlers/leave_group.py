@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -45,4 +44,4 @@ async def handle(request: Any, context: Context) -> Fields:
 
 
 def _response(code: ErrorCode, members: Sequence[Fields] = ()) -> Fields:
-    return {"throttle_time": timedelta(0), "error_code": code, "members": members}
+    return {"error_code": code, "members": members}

@@ -4,7 +4,6 @@ metrics, of which there are none."""
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -49,4 +48,4 @@ def _names(kind: int, context: Context) -> Iterable[str]:
 
 
 def _response(code: ErrorCode, resources: Iterable[Fields]) -> Fields:
-    return {"throttle_time": timedelta(0), "error_code": code, "config_resources": list(resources)}
+    return {"error_code": code, "config_resources": list(resources)}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -18,7 +17,7 @@ async def handle(request: Any, context: Context) -> Fields:
     Filters ignore case, and an empty filter matches all groups.
     """
     if context.broker.groups.is_loading:
-        return {"throttle_time": timedelta(0), "error_code": ErrorCode.coordinator_load_in_progress, "groups": ()}
+        return {"error_code": ErrorCode.coordinator_load_in_progress, "groups": ()}
     states = {state.lower() for state in getattr(request, "states_filter", ())}
     types = {kind.lower() for kind in getattr(request, "types_filter", ())}
     overviews = context.broker.groups.overviews()
@@ -32,4 +31,4 @@ async def handle(request: Any, context: Context) -> Fields:
         async for group in in_turns(context.access.visible_groups(overviews, lambda group: group.name))
         if (not states or group.state.lower() in states) and (not types or group.type in types)
     ]
-    return {"throttle_time": timedelta(0), "error_code": ErrorCode.none, "groups": groups}
+    return {"error_code": ErrorCode.none, "groups": groups}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -36,7 +35,7 @@ async def handle(request: Any, context: Context) -> Fields:
             await _look_up(topic.name, one, committed_only, context) async for one in turns.over(topic.partitions)
         ]
         topics.append({"name": topic.name, "partitions": partitions})
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 async def _look_up(topic: str, wanted: Any, committed_only: bool, context: Context) -> Fields:

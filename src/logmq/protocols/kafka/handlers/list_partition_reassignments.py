@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api_error import SUCCESS, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 
@@ -17,5 +16,5 @@ def handle(_request: Any, context: Context) -> Fields:
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.CLUSTER)
     except LogMQError as error:
-        return {"throttle_time": timedelta(0), **failure(error), "topics": ()}
-    return {"throttle_time": timedelta(0), **SUCCESS, "topics": ()}
+        return {**failure(error), "topics": ()}
+    return {**SUCCESS, "topics": ()}

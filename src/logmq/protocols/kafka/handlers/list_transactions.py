@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -25,7 +24,6 @@ async def handle(request: Any, context: Context) -> Fields:
         if _matches(row, request, context)
     ]
     return {
-        "throttle_time": timedelta(0),
         "error_code": ErrorCode.none,
         "unknown_state_filters": [name for name in request.state_filters if name not in _PHASES],
         "transaction_states": states,

@@ -31,12 +31,12 @@ from logmq.protocols.first_records import ensure_topic
 from logmq.protocols.kafka.api import METADATA
 from logmq.protocols.kafka.context import LEADER_EPOCH, TOPICS_CREATED_MAX, Context
 from logmq.protocols.kafka.counting import count_error
-from logmq.protocols.kafka.dispatch import Answer, read
+from logmq.protocols.kafka.dispatch import read
 from logmq.protocols.kafka.errors import code_of
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.handlers.describe_cluster import OPERATIONS_UNKNOWN, cluster_operations
 from logmq.protocols.kafka.named_topics import is_unknown
-from logmq.protocols.kafka.packing import compact_string, string, uvarint
+from logmq.protocols.kafka.packing import count_of, string_of
 from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames, topic_id
 from logmq.security.access import Operation, ResourceType
 
@@ -59,12 +59,8 @@ class Described(NamedTuple):
     partition_count: int
 
 
-def handle_frame(frame: Frame, context: Context) -> Answer:
+async def handle_frame(frame: Frame, context: Context) -> bytes:
     """Describe the named topics, creating missing ones where allowed, or all topics if none are named."""
-    return _answer(frame, context)
-
-
-async def _answer(frame: Frame, context: Context) -> bytes:
     request = await read(frame)
     if request.topics is None or (not request.topics and frame.version == 0):
         topics = [_described(topic) for topic in context.access.visible_of(context.broker.topics, attrgetter("name"))]
@@ -233,10 +229,8 @@ def _tags(version: int) -> bytes:
 
 
 def _count(version: int, count: int) -> bytes:
-    return uvarint(count + 1) if version >= _FLEXIBLE else _I32.pack(count)
+    return count_of(count, version >= _FLEXIBLE)
 
 
 def _string(version: int, text: str | None) -> bytes:
-    if text is None:
-        return b"\x00" if version >= _FLEXIBLE else b"\xff\xff"
-    return compact_string(text) if version >= _FLEXIBLE else string(text)
+    return string_of(text, version >= _FLEXIBLE)

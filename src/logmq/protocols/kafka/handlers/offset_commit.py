@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -54,7 +53,7 @@ async def store_offsets(request: Any, context: Context, commit: Commit) -> Field
         }
         async for topic, topic_codes in turns.over(zip(request.topics, codes, strict=True))
     ]
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 def _take(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -60,4 +59,4 @@ def _check(partition: TopicPartition, context: Context) -> ErrorCode:
 
 
 def _response(code: ErrorCode, topics: Sequence[Fields]) -> Fields:
-    return {"error_code": code, "throttle_time": timedelta(0), "topics": topics}
+    return {"error_code": code, "topics": topics}

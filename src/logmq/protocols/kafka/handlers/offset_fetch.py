@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from datetime import timedelta
 from itertools import groupby
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -41,13 +40,12 @@ _NOTHING = CommittedOffset(-1, 0, "", NO_LEADER_EPOCH)
 async def handle(request: Any, context: Context) -> Fields:
     """Return the offsets of one group, from version 8 on of many (KIP-709)."""
     groups = getattr(request, "groups", None)
-    response: dict[str, Any] = {"throttle_time": timedelta(0)}
     turns, names, stable = Turns(), TopicNames(context.broker), getattr(request, "require_stable", False)
     if groups is None:
-        return response | await _of_group(request, context, names, turns, stable)
+        return await _of_group(request, context, names, turns, stable)
     once = {group.group_id: group for group in groups}  # five bytes can ask for thousands of offsets
     found = [await _of_group(group, context, names, turns, stable) async for group in turns.over(once.values())]
-    return response | {"groups": found}
+    return {"groups": found}
 
 
 async def _of_group(wanted: Any, context: Context, names: TopicNames, turns: Turns, stable: bool) -> dict[str, Any]:

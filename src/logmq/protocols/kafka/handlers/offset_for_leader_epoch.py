@@ -5,7 +5,6 @@ There is only epoch 0, which ends at the high watermark, whichever broker leads.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -13,7 +12,7 @@ from kio.schema.errors import ErrorCode
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import Context
-from logmq.protocols.kafka.errors import code_of
+from logmq.protocols.kafka.errors import check_epoch, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
@@ -27,7 +26,7 @@ async def handle(request: Any, context: Context) -> Fields:
     for topic in request.topics:
         partitions = [_one(topic.topic, one, context) async for one in turns.over(topic.partitions)]
         topics.append({"topic": topic.topic, "partitions": partitions})
-    return {"throttle_time": timedelta(0), "topics": topics}
+    return {"topics": topics}
 
 
 def _one(topic: str, wanted: Any, context: Context) -> Fields:
@@ -35,16 +34,12 @@ def _one(topic: str, wanted: Any, context: Context) -> Fields:
         context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
         bounds = context.broker.records.bounds(TopicPartition(topic, wanted.partition))
         context.broker.check_leader(TopicPartition(topic, wanted.partition))
+        check_epoch(wanted.current_leader_epoch, bounds.leader_epoch)
     except LogMQError as error:
         return _response(wanted, code_of(error), _UNDEFINED, _UNDEFINED)
-    epoch = bounds.leader_epoch
-    if _UNDEFINED != wanted.current_leader_epoch != epoch:
-        is_older = wanted.current_leader_epoch < epoch
-        code = ErrorCode.fenced_leader_epoch if is_older else ErrorCode.unknown_leader_epoch
-        return _response(wanted, code, _UNDEFINED, _UNDEFINED)
-    if wanted.leader_epoch != epoch:
+    if wanted.leader_epoch != bounds.leader_epoch:
         return _response(wanted, ErrorCode.none, _UNDEFINED, _UNDEFINED)
-    return _response(wanted, ErrorCode.none, epoch, bounds.high_watermark)
+    return _response(wanted, ErrorCode.none, bounds.leader_epoch, bounds.high_watermark)
 
 
 def _response(wanted: Any, code: ErrorCode, epoch: int, end_offset: int) -> Fields:

@@ -8,11 +8,9 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from kio.schema.errors import ErrorCode
-
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api_error import ApiError, failure
 from logmq.protocols.kafka.context import Context
+from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 
 
@@ -22,14 +20,9 @@ async def handle(request: Any, context: Context) -> Fields:
     before = session.method
     try:
         answer = await context.sasl.answer(request.auth_bytes, context.security.authenticator, context.session)
-    except (ApiError, LogMQError) as error:
+    except LogMQError as error:
         audit.refused(session, "login", str(error), claimed=session.claimed)
         return {"auth_bytes": b"", "session_lifetime": timedelta(0), **failure(error)}
     if session.method is not before:
         audit.done(session, "login")
-    return {
-        "error_code": ErrorCode.none,
-        "error_message": None,
-        "auth_bytes": answer,
-        "session_lifetime": timedelta(0),
-    }
+    return {"auth_bytes": answer, "session_lifetime": timedelta(0), **SUCCESS}

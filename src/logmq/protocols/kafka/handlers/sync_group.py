@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -34,7 +33,6 @@ async def handle(request: Any, context: Context) -> Fields:
 
 def _response(answer: SyncAnswer, code: ErrorCode) -> Fields:
     return {
-        "throttle_time": timedelta(0),
         "error_code": code,
         "protocol_type": answer.protocol_type,
         "protocol_name": answer.protocol_name,

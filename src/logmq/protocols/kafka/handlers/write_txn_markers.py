@@ -5,7 +5,6 @@ The broker's own coordinators do not use it. Source: KIP-98, KIP-664.
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
 
 from kio.schema.errors import ErrorCode
@@ -45,7 +44,7 @@ async def handle(request: Any, context: Context) -> Fields:
         }
         async for marker in turns.over(request.markers)
     ]
-    return {"throttle_time": timedelta(0), "markers": markers}
+    return {"markers": markers}
 
 
 async def _write(partition: TopicPartition, marker: Any, context: Context) -> ErrorCode:

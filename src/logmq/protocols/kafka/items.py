@@ -1,4 +1,4 @@
-"""Errors that only the Kafka protocol has, with a code of Kafka's instead of an error of the broker."""
+"""The items of admin requests, each of which succeeds or fails by itself."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
-from logmq.protocols.kafka.errors import code_of
+from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.turns import in_turns
 
@@ -20,18 +20,9 @@ K = TypeVar("K", bound=Hashable)
 _TURN_KEY_COUNT = 1000
 
 
-class ApiError(Exception):
-    """An item of a request cannot be done."""
-
-    def __init__(self, code: ErrorCode, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
-def failure(error: ApiError | LogMQError) -> Fields:
+def failure(error: LogMQError) -> Fields:
     """The two fields that report an error in a response."""
-    code = error.code if isinstance(error, ApiError) else code_of(error)
-    return {"error_code": code, "error_message": str(error)}
+    return {"error_code": code_of(error), "error_message": str(error)}
 
 
 def too_many() -> ApiError:

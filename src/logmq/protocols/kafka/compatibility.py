@@ -1,6 +1,6 @@
 """Generates the page on Kafka compatibility from the table of APIs: `python -m logmq.protocols.kafka.compatibility`.
 
-`REMARKS` and `RIGHTS` have what the table cannot express. A test compares docs/kafka-compatibility.md with the result.
+`REMARKS` has what the table cannot express. A test compares docs/kafka-compatibility.md with the result.
 """
 
 from __future__ import annotations
@@ -36,7 +36,6 @@ REMARKS: Mapping[str, str] = {
     "alter_partition_reassignments": "a partition can only be assigned to its leader",
     "list_partition_reassignments": "there are none",
     "describe_quorum": "the first broker is shown as the leader; offsets are 0",
-    "list_config_resources": "-",
     "init_producer_id": "transactions take 15 minutes at most",
     "add_partitions_to_txn": "for old clients; Produce adds partitions from version 12 on (KIP-890)",
     "end_txn": "answered when all partitions and groups know the outcome",
@@ -64,22 +63,6 @@ REMARKS: Mapping[str, str] = {
     "describe_topic_partitions": "up to 2,000 partitions per answer",
 }
 """Remarks on APIs, by their names in the table."""
-
-RIGHTS: Mapping[str, str] = {
-    "produce": "and `create` to create a topic; `write transactional_id` with one",
-    "metadata": "and `create` to create a topic",
-    "find_coordinator": "`describe transactional_id` for a transactional id",
-    "list_groups": "groups that may be described; all with `describe cluster`",
-    "list_transactions": "transactional ids that may be described",
-    "describe_transactions": "shows topics that may be described",
-    "create_topics": "or `create cluster`; `describe_configs` only to get the settings back",
-    "init_producer_id": "or `write` to any topic; `write transactional_id` with one",
-    "describe_configs": "or for `group` or `cluster`",
-    "alter_configs": "or for `group` or `cluster`",
-    "incremental_alter_configs": "or for `group` or `cluster`",
-    "describe_cluster": "operations with `describe cluster`",
-}
-"""What else there is to say about the rights for an API."""
 
 _HEAD = """\
 # Kafka compatibility
@@ -175,7 +158,7 @@ def _row(api: Api) -> str:
 
 def _rights(api: Api) -> str:
     required = ", ".join([f"`{right}`" for right in api.rights.required])
-    return "; ".join(filter(None, [required, RIGHTS.get(api.name)])) or "-"
+    return "; ".join(filter(None, [required, api.rights.remark])) or "-"
 
 
 def _versions(first: int, last: int) -> str:

@@ -321,7 +321,7 @@ HTTP_SMALL_BODY_SIZE = 64 * KIB
 HTTP_QUOTA_WAIT_MAX_S = 20.0
 """How long a quota may hold up a streamed body at a time: proxies give up after 30 s or more."""
 
-# -- HTTP: records -----------------------------------------------------------------------------------------------------
+# -- records, above all over HTTP --------------------------------------------------------------------------------------
 
 HTTP_RECORDS_MAX = 100_000
 """Records in one request, unless it is streamed."""
@@ -343,7 +343,7 @@ HTTP_SLICE_SIZE = 256 * KIB
 """Bytes of a streamed body that are processed at a time, in some milliseconds, and become one append. The next ones are
 read meanwhile, so that a client takes up twice as much."""
 
-HTTP_TURNS_KEPT_MAX = 10_000
+PARTITIONER_TOPICS_MAX = 10_000
 """Topics for which the broker remembers which partition is next for records without a key; a forgotten one starts
 over."""
 
@@ -356,11 +356,14 @@ HTTP_READ_SIZE_MAX = 16 * MIB
 HTTP_READ_TIME_MAX_MS = 5 * 60_000
 """How long a client may wait for records."""
 
-HTTP_LAST_SIZE_MAX = 256 * MIB
+LAST_FRAMES_SIZE_MAX = 256 * MIB
 """How far back the broker searches a plain topic for its last records, in a fraction of a second: frames can only be
 found from their start."""
 
-HTTP_DECOMPRESSED_SIZE_MAX = 16 * MIB
+LAST_BATCHES_SIZE_MAX = 16 * MIB
+"""The same for batches, beyond which their offsets are counted."""
+
+SHOWN_BATCH_SIZE_MAX = 16 * MIB
 """Bytes of one decompressed batch that is shown as JSON. Clients keep batches under a MiB or so before compression; a
 few kilobytes can expand to gigabytes."""
 

@@ -13,11 +13,11 @@ from typing import Any, Protocol, TypeVar
 from logmq.broker.broker import Broker
 from logmq.broker.producing import contents, values
 from logmq.broker.producing.contents import Content
+from logmq.broker.producing.partitioner import partition_of
 from logmq.broker.producing.rules import RecordRefused
 from logmq.clock import Clock
 from logmq.errors import UnknownTopic
 from logmq.model import Format, Topic, TopicPartition
-from logmq.protocols.http.partitioner import Partitioner
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appending, AppendResult
 
@@ -53,13 +53,12 @@ class Appends:
         self._thread = thread
         self._broker = broker
         self._clock = clock
-        self._partitioner = Partitioner()
 
     def message(self, topic_name: str, content: Content, partition: int | None) -> int:
         """Store a message with a key or headers. Without a `partition` it goes to that of its key, or to the first."""
         topic = self._topic(topic_name, Format.BATCH)
         if partition is None:
-            partition = 0 if content.key is None else self._partitioner.of_key(content.key, topic.partition_count)
+            partition = 0 if content.key is None else partition_of(content.key, topic.partition_count)
         return self._contents(topic, partition, [content])[0]
 
     def payloads(self, topic_name: str, payloads: Sequence[bytes], partition: int) -> list[int]:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from logmq.broker.broker import Broker
+from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.records import NO_TIME, records_in
 from logmq.limits import READ_SIZE
 from logmq.model import Format, TopicPartition
@@ -52,9 +53,7 @@ class Direct:
     async def read(self, partition: TopicPartition, offset: int, count: int | None) -> tuple[list[Message], int]:
         """The messages of one chunk from `offset` on, and where to continue; none at the end. Raises: LogMQError."""
         topic = self._broker.topics.check_partition(partition)
-        chunk = self._broker.records.read_nowait(partition, offset, READ_SIZE)
-        if chunk is None:
-            chunk = await self._broker.records.read(partition, offset, READ_SIZE)
+        chunk = await read(self._broker, partition, offset, READ_SIZE)
         found = records_in(topic, chunk, offset, count_max=count)
         messages = [Message(one.offset, one.value or b"", one.key, one.headers, _time_of(one)) for one in found.records]
         return messages, found.next_offset

@@ -3,6 +3,8 @@
     records.py      the records of a chunk, with all that they have, as over HTTP and in live streams
     values.py       their values alone, as in the text protocol
     searching.py    those that contain a text
+    reading.py      the records at an offset, over several chunks; where the last ones begin
+    newest.py       the newest one of a key
 
 The store has left out what readers must not see, such as aborted transactions. Kafka's clients get whole batches and
 look into them themselves (protocols/kafka/handlers/fetch.py).

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from logmq.errors import LogMQError, UnreadableBatch
-from logmq.limits import HTTP_DECOMPRESSED_SIZE_MAX
+from logmq.limits import SHOWN_BATCH_SIZE_MAX
 from logmq.model import Format, Topic
 from logmq.records import batches, frames
 from logmq.records.records import Record, decode
@@ -63,7 +63,7 @@ def _batches(chunk: Chunk, offset: int) -> Iterator[Record]:
         if header.next_offset <= offset:
             continue
         try:
-            for record in decode(chunk.data[position : position + header.size], HTTP_DECOMPRESSED_SIZE_MAX):
+            for record in decode(chunk.data[position : position + header.size], SHOWN_BATCH_SIZE_MAX):
                 if record.offset >= offset:
                     yield record
         except LogMQError as error:

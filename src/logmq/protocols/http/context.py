@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, cast
 from starlette.requests import HTTPConnection
 
 from logmq.broker.broker import Broker
+from logmq.broker.producing.partitioner import Partitioner
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import HTTP_SEARCHES_MAX
 from logmq.protocols.http.access.logins import Logins
-from logmq.protocols.http.partitioner import Partitioner
 from logmq.security.security import Security
 
 if TYPE_CHECKING:

@@ -9,14 +9,15 @@ import pytest
 from tests.contract.transactions import T0, marker, part
 from tests.unit.protocols.http.http_session import HttpStage
 
+from logmq.broker.consuming import reading
+from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.records import records_in
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.problems import Problem, problem_of
-from logmq.protocols.http.records import reading
 from logmq.protocols.http.records.new_records import NewRecord, contents_of
+from logmq.protocols.http.records.offsets import resolve_offset
 from logmq.protocols.http.records.producing import Placed, produce_contents
-from logmq.protocols.http.records.reading import read, resolve_offset
 from logmq.protocols.http.records.stored_records import RecordAnswer, answer_of
 from logmq.storage.engine import Role
 
@@ -27,7 +28,7 @@ async def produce(http: HttpStage, topic: str, *records: Any) -> list[Placed]:
 
 
 async def stored(http: HttpStage, topic: str, offset: int = 0) -> list[RecordAnswer]:
-    chunk = await read(http.context, TopicPartition(topic, 0), offset, 1 << 20)
+    chunk = await read(http.context.broker, TopicPartition(topic, 0), offset, 1 << 20)
     return [answer_of(0, record) for record in records_in(http.broker.topics.get(topic), chunk, offset).records]
 
 
@@ -115,7 +116,7 @@ async def test_offsets_in_all_their_forms(http: HttpStage, format: Format) -> No
 
 async def test_the_last_records_are_looked_for_so_far_back(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     """In a plain topic of large records fewer than asked for may be found, but not none."""
-    monkeypatch.setattr(reading, "HTTP_LAST_SIZE_MAX", 16 * 1024)
+    monkeypatch.setattr(reading, "LAST_FRAMES_SIZE_MAX", 16 * 1024)
     await http.broker.topics.create("t", format=Format.PLAIN)
     places = await produce(http, "t", *[{"value": "x" * 10_000}] * 5)
     assert await resolve_offset(http.context, TopicPartition("t", 0), "-4") == places[-1].offset
@@ -132,7 +133,7 @@ async def test_markers_and_aborted_records_are_not_among_the_last(
         await http.broker.append([part(producer_id, 0, "a", "b"), marker(producer_id, role)], atomic=True)
     for text, offset in {"-1": 7, "-2": 6, "-3": 1, "-4": 0, "-9": 0}.items():
         assert await resolve_offset(http.context, T0, text) == offset, text
-    monkeypatch.setattr(reading, "HTTP_READ_SIZE_MAX", 10)
+    monkeypatch.setattr(reading, "LAST_BATCHES_SIZE_MAX", 10)
     assert await resolve_offset(http.context, T0, "-3") == 5
 
 

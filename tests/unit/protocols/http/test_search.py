@@ -11,10 +11,10 @@ import pytest
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
 
+from logmq.broker.consuming import reading
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.handlers import search
-from logmq.protocols.http.records import reading
 from logmq.records.batches import Compression
 from logmq.records.records import Record, batch_of, encode, encode_values
 from logmq.storage.engine import Append

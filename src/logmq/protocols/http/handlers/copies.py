@@ -20,6 +20,7 @@ from starlette.responses import Response, StreamingResponse
 
 from logmq.broker.copying.conversion import Choose, Conversion, Span
 from logmq.broker.copying.topic_copy import TopicCopy
+from logmq.broker.producing.partitioner import partition_of
 from logmq.errors import LogMQError, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import HTTP_COPIES_MAX
 from logmq.model import Format, Topic, TopicPartition
@@ -28,7 +29,7 @@ from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import Context, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.problems import Fault, InvalidInput, problem_of
-from logmq.protocols.http.records.reading import resolve_offset
+from logmq.protocols.http.records.offsets import resolve_offset
 from logmq.protocols.http.requests.bodies import JSON, answer_json, json_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import wanted_type
@@ -73,7 +74,7 @@ async def copy_topic(request: Request) -> Response:
         raise Throttled(f"{HTTP_COPIES_MAX} copies are going on, which is as many as may", _RETRY_AFTER_MS)
     spans = await _spans(context, source, wanted)
     target = await (_existing(context, source, wanted) if wanted.append else _created(context, source, wanted))
-    conversion = Conversion(source, target, _choice(context, source, target))
+    conversion = Conversion(source, target, _choice(source, target))
     copy = TopicCopy(context.broker.records, conversion, spans, context.clock)
     running = RunningCopy(context, session, copy, conversion, is_new=not wanted.append)
     if wanted_type(request, (JSON, EVENTS)) == JSON:
@@ -108,10 +109,7 @@ async def _resolved(
 ) -> int:
     if partition_count > 1 and str(position).isdecimal():
         raise InvalidInput(f"each of the {partition_count} partitions has its own offsets: name a time", field)
-    try:
-        return await resolve_offset(context, partition, str(position))
-    except InvalidInput as error:
-        raise InvalidInput(str(error), field) from None
+    return await resolve_offset(context, partition, str(position), field)
 
 
 async def _existing(context: Context, source: Topic, wanted: NewCopy) -> Topic:
@@ -143,12 +141,12 @@ async def _created(context: Context, source: Topic, wanted: NewCopy) -> Topic:
         raise Fault(error, "to") from None
 
 
-def _choice(context: Context, source: Topic, target: Topic) -> Choose | None:
+def _choice(source: Topic, target: Topic) -> Choose | None:
     """How records find their partition if there are more or fewer: by their keys, as with producers."""
     count = target.partition_count
     if count == source.partition_count:
         return None
-    return lambda key, here: here % count if key is None else context.partitioner.of_key(key, count)
+    return lambda key, here: here % count if key is None else partition_of(key, count)
 
 
 class RunningCopy:

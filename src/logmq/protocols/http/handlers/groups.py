@@ -21,7 +21,7 @@ from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.context import Context, context_of
 from logmq.protocols.http.handlers.topics import OffsetUnit, offset_unit
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.reading import resolve_offset
+from logmq.protocols.http.records.offsets import resolve_offset
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns, in_turns
@@ -288,10 +288,7 @@ async def reset_offsets(request: Request) -> Response:
 async def _target(context: Context, partition: TopicPartition, text: str) -> int:
     """The requested offset, or the nearest one from which the partition can be read."""
     context.broker.topics.check_partition(partition)
-    try:
-        offset = await resolve_offset(context, partition, text)
-    except InvalidInput as error:
-        raise InvalidInput(str(error), "to") from None
+    offset = await resolve_offset(context, partition, text, "to")
     bounds = context.broker.records.bounds(partition)
     return min(max(offset, bounds.log_start_offset), bounds.last_stable_offset)
 

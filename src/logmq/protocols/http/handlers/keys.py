@@ -8,13 +8,13 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
+from logmq.broker.consuming.newest import find_newest
 from logmq.errors import ValuesOnly
 from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import Format
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import NoRecord
 from logmq.protocols.http.records.decoded_records import DecodingQuery, answers_of
-from logmq.protocols.http.records.newest import find_newest
 from logmq.protocols.http.records.stored_records import Values
 from logmq.protocols.http.requests.bodies import answer_json, query_of
 
@@ -35,7 +35,7 @@ async def newest_record(request: Request) -> Response:
     topic, view = context.broker.topics.get(request.path_params["topic"]), query.view(query.values)
     if topic.format is Format.PLAIN:
         raise ValuesOnly(topic.name, "keys", "key")
-    found = await find_newest(context, topic, key.encode(), query.partition)
+    found = await find_newest(context.broker, topic, key.encode(), query.partition)
     if found is None:
         raise NoRecord(f"there is no record with this key in {topic.name}", "key")
     partition, record = found

@@ -10,6 +10,7 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
+from logmq.broker.consuming.reading import find_records
 from logmq.broker.consuming.records import NO_TIME, Found
 from logmq.broker.producing.contents import Content
 from logmq.errors import OffsetOutOfRange
@@ -39,8 +40,8 @@ from logmq.protocols.http.records.new_records import (
     nth_record,
     only_record,
 )
+from logmq.protocols.http.records.offsets import resolve_offset
 from logmq.protocols.http.records.producing import Placed, check_record_count, produce_contents, topic_for
-from logmq.protocols.http.records.reading import find_records, resolve_offset
 from logmq.protocols.http.records.stored_records import RecordAnswer, Values
 from logmq.protocols.http.requests.bodies import (
     JSON,
@@ -218,14 +219,14 @@ async def read_records(request: Request) -> Response:
     topic = context.broker.topics.check_partition(partition)
     offset = await resolve_offset(context, partition, query.offset)
     count = 1 if kind == BYTES else query.count
-    found = await find_records(context, partition, offset, count, query.bytes_max)
+    found = await find_records(context.broker, partition, offset, count, query.bytes_max)
     deadline = asyncio.get_running_loop().time() + query.timeout_ms / 1000
     while not found.records and (left_s := deadline - asyncio.get_running_loop().time()) > 0:
         if not await wait_for_client(request, context.broker.records.wait_any({partition: found.next_offset}, left_s)):
             break
         # The right may have been revoked meanwhile.
         access_of(request).require(Operation.READ, ResourceType.TOPIC, partition.topic)
-        found = await find_records(context, partition, found.next_offset, count, query.bytes_max)
+        found = await find_records(context.broker, partition, found.next_offset, count, query.bytes_max)
     if kind == BYTES:
         return _answer_value(partition, found)
     records = await answers_of(context, topic, partition.index, found.records, view)
@@ -270,7 +271,7 @@ async def download_record(request: Request) -> Response:
     context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
     try:
-        found = await find_records(context, partition, offset, 1, 1)
+        found = await find_records(context.broker, partition, offset, 1, 1)
     except OffsetOutOfRange as error:
         raise NoRecord(str(error), "offset") from None
     if not found.records or found.records[0].offset != offset:

@@ -19,6 +19,7 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
+from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.searching import FIELDS, Scanned, Text, search
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, Throttled, UnreadableBatch
 from logmq.limits import HTTP_SEARCH_SLICE_SIZE, HTTP_SEARCH_TEXT_SIZE_MAX, HTTP_SEARCHES_MAX, PARTITION_COUNT_MAX
@@ -28,7 +29,7 @@ from logmq.protocols.http.context import Context, context_of
 from logmq.protocols.http.problems import InvalidInput, problem_of
 from logmq.protocols.http.records.decoded_records import DecodingQuery, View, answers_of
 from logmq.protocols.http.records.decoded_search import search_decoded
-from logmq.protocols.http.records.reading import read, resolve_offset
+from logmq.protocols.http.records.offsets import resolve_offset
 from logmq.protocols.http.requests.bodies import query_of
 from logmq.security.access import Access, Operation, ResourceType
 
@@ -163,7 +164,7 @@ class Search:
         progress = self._progress
         self._access.require(Operation.READ, ResourceType.TOPIC, partition.topic)  # it may have been revoked meanwhile
         topic = self._context.broker.topics.check_partition(partition)
-        chunk = await read(self._context, partition, progress.offset, HTTP_SEARCH_SLICE_SIZE)
+        chunk = await read(self._context.broker, partition, progress.offset, HTTP_SEARCH_SLICE_SIZE)
         what = (topic, chunk, progress.offset, progress.end_offset, self._text, self._matches_left)
         if self._view.decodes:
             found = await search_decoded(self._context, *what, self._view)

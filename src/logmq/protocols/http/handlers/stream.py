@@ -24,7 +24,7 @@ from logmq.protocols.http.live.start import Start, at_offset, behind, followed
 from logmq.protocols.http.live.subscription import End, Subscription
 from logmq.protocols.http.problems import answer_error
 from logmq.protocols.http.records.decoded_records import DecodingQuery
-from logmq.protocols.http.records.reading import LATEST
+from logmq.protocols.http.records.offsets import LATEST
 from logmq.protocols.http.records.stored_records import Values
 from logmq.protocols.http.requests.bodies import query_of
 from logmq.security.access import Operation, ResourceType

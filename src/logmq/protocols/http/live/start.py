@@ -10,7 +10,7 @@ from logmq.model import Topic, TopicPartition
 from logmq.protocols.http.context import Context
 from logmq.protocols.http.live.positions import Positions, parse
 from logmq.protocols.http.problems import InvalidInput, RequestProblem
-from logmq.protocols.http.records.reading import resolve_offset
+from logmq.protocols.http.records.offsets import resolve_offset
 
 
 class Rewritten(RequestProblem):

@@ -13,10 +13,10 @@ import msgspec
 from starlette.requests import ClientDisconnect, Request
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.producing.partitioner import Choice
 from logmq.errors import LogMQError
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX
 from logmq.protocols.http.context import Context
-from logmq.protocols.http.partitioner import Choice
 from logmq.protocols.http.problems import Fault, InvalidInput, invalid_input, problem_of
 from logmq.protocols.http.records.new_records import NewRecord, advise, contents_of
 from logmq.protocols.http.records.producing import PendingRecords, Range, begin, choice_for, topic_for, wait_for_room

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from logmq.broker.producing.contents import Content, append_of
+from logmq.broker.producing.partitioner import Choice
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.producing.values import offsets_of
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
@@ -21,7 +22,6 @@ from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX, HTTP_RECORDS_MAX
 from logmq.model import Format, Topic, TopicPartition
 from logmq.protocols.first_records import ensure_topic
 from logmq.protocols.http.context import Context
-from logmq.protocols.http.partitioner import Choice
 from logmq.protocols.http.problems import Fault, InvalidInput, field_of
 from logmq.protocols.http.records.new_records import FieldNames, nth_record
 from logmq.security.access import Operation, ResourceType

@@ -187,10 +187,3 @@ def check_object_count(data: bytes) -> None:
 def answer_json(content: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
     """An answer in JSON."""
     return Response(msgspec.json.encode(content), status, headers, JSON)
-
-
-__all__ = [
-    "JSON", "ClientDisconnect", "Query", "answer_json", "body_of", "body_too_large", "check_object_count", "check_utf8",
-    "chunks_of", "decoded", "json_of", "media_type_of",
-    "query_of", "utf8_of", "wrong_encoding",
-]  # fmt: skip

@@ -14,12 +14,12 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.producing.partitioner import Choice
 from logmq.errors import LogMQError
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX
 from logmq.model import Topic
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import Context, context_of
-from logmq.protocols.http.partitioner import Choice
 from logmq.protocols.http.records.new_records import only_record
 from logmq.protocols.http.records.producing import PendingRecords, Placed, begin, choice_for, topic_for, wait_for_room
 from logmq.protocols.http.records.slices import ObjectSplitter, Slices, slices_of

@@ -7,8 +7,8 @@ import random
 import pytest
 from aiokafka.partitioner import murmur2 as aiokafka_murmur2
 
-from logmq.protocols.http import partitioner
-from logmq.protocols.http.partitioner import Choice, Partitioner, murmur2
+from logmq.broker.producing import partitioner
+from logmq.broker.producing.partitioner import Choice, Partitioner, murmur2, partition_of
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_keys_of_all_lengths_hash_as_in_aiokafka() -> None:
 
 def test_a_key_stays_where_it_is() -> None:
     """The partition is the hash without its sign, modulo their number."""
-    assert [Partitioner().of_key(b"foobar", count) for count in (1, 2, 7, 100)] == [
+    assert [partition_of(b"foobar", count) for count in (1, 2, 7, 100)] == [
         (-790332482 & 0x7FFFFFFF) % count for count in (1, 2, 7, 100)
     ]
 
@@ -55,6 +55,6 @@ def test_topics_take_turns_of_their_own() -> None:
 
 def test_turns_that_are_remembered_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The topic that was used longest ago begins anew."""
-    monkeypatch.setattr(partitioner, "HTTP_TURNS_KEPT_MAX", 2)
+    monkeypatch.setattr(partitioner, "PARTITIONER_TOPICS_MAX", 2)
     chooser = Partitioner()
     assert [chooser.next_turn(topic, 5) for topic in "abacab"] == [0, 0, 1, 0, 2, 0]

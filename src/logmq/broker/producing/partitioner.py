@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 
-from logmq.limits import HTTP_TURNS_KEPT_MAX
+from logmq.limits import PARTITIONER_TOPICS_MAX
 
 _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995
@@ -16,22 +16,23 @@ _MASK = 0xFFFFFFFF
 _NOT_NEGATIVE = 0x7FFFFFFF
 
 
+def partition_of(key: bytes, partition_count: int) -> int:
+    """The partition of a key."""
+    return (murmur2(key) & _NOT_NEGATIVE) % partition_count
+
+
 class Partitioner:
-    """Chooses partitions: by the key alone or, for requests without keys, in turn."""
+    """Chooses partitions in turn, for requests without keys."""
 
     def __init__(self) -> None:
         self._turns: dict[str, int] = {}
-
-    def of_key(self, key: bytes, partition_count: int) -> int:
-        """The partition of a key."""
-        return (murmur2(key) & _NOT_NEGATIVE) % partition_count
 
     def next_turn(self, topic: str, partition_count: int) -> int:
         """The partition for all records without a key in one request."""
         if partition_count == 1:
             return 0
         turn = self._turns.pop(topic, -1) + 1
-        if len(self._turns) >= HTTP_TURNS_KEPT_MAX:
+        if len(self._turns) >= PARTITIONER_TOPICS_MAX:
             del self._turns[next(iter(self._turns))]
         self._turns[topic] = turn
         return turn % partition_count
@@ -60,7 +61,7 @@ class Choice:
         if self._default is not None:
             return self._default
         if key is not None:
-            return self._partitioner.of_key(key, self._count)
+            return partition_of(key, self._count)
         if self._turn is None:
             self._turn = self._partitioner.next_turn(self._topic, self._count)
         return self._turn

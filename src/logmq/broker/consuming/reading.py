@@ -1,54 +1,41 @@
-"""Reads from a partition: resolves offsets and finds the records there."""
+"""Reads from a partition, over as many chunks as it takes: the records at an offset, and where the last ones begin."""
 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Iterator
-from datetime import UTC, datetime
 
+from logmq.broker.broker import Broker
 from logmq.broker.consuming.records import Found, records_in, size_of
 from logmq.errors import Damaged, UnreadableBatch
-from logmq.limits import (
-    HTTP_DECOMPRESSED_SIZE_MAX,
-    HTTP_LAST_SIZE_MAX,
-    HTTP_READ_SIZE_MAX,
-    READ_SIZE,
-)
+from logmq.limits import LAST_BATCHES_SIZE_MAX, LAST_FRAMES_SIZE_MAX, READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import Format, Topic, TopicPartition
-from logmq.protocols.http.context import Context
-from logmq.protocols.http.problems import InvalidInput
 from logmq.records import batches, frames
 from logmq.records.batches import Compression
 from logmq.records.records import Record, decode
 from logmq.storage.engine import Chunk
 
-EARLIEST = "earliest"
-LATEST = "latest"
-_OFFSET_MAX = 2**63 - 1
 _FIRST_STEP_SIZE = 16 * 1024
 _FEW = 500
 """Records that take a millisecond or two to extract."""
 
 
-async def read(context: Context, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+async def read(broker: Broker, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
     """See `Records.read`; does not wait if the data is in the page cache."""
-    chunk = context.broker.records.read_nowait(partition, offset, size_max)
-    return await context.broker.records.read(partition, offset, size_max) if chunk is None else chunk
+    chunk = broker.records.read_nowait(partition, offset, size_max)
+    return await broker.records.read(partition, offset, size_max) if chunk is None else chunk
 
 
-async def find_records(
-    context: Context, partition: TopicPartition, offset: int, count_max: int, size_max: int
-) -> Found:
+async def find_records(broker: Broker, partition: TopicPartition, offset: int, count_max: int, size_max: int) -> Found:
     """The records available from `offset` on: at most `count_max`, and about `size_max` bytes.
 
     At least one, if there is one. Raises: OffsetOutOfRange, Damaged, UnreadableBatch, UnknownTopic, UnknownPartition.
     """
-    topic = context.broker.topics.check_partition(partition)
+    topic = broker.topics.check_partition(partition)
     found: list[Record] = []
     size = 0
     while True:
-        chunk = await read(context, partition, offset, min(READ_SIZE, size_max))
+        chunk = await read(broker, partition, offset, min(READ_SIZE, size_max))
         if not chunk.data:
             return Found(found, max(offset, chunk.next_offset))  # it may have been inside the last message
         try:
@@ -78,79 +65,45 @@ def _is_compressed(topic: Topic, chunk: Chunk) -> bool:
     return any(header.compression != Compression.NONE for _, header in batches.headers(chunk.data))
 
 
-async def resolve_offset(context: Context, partition: TopicPartition, text: str) -> int:
-    """Parse an offset: a number, `earliest`, `latest`, `-10` (the last ten), `@<ms>` or an ISO 8601 time.
-
-    A number is not checked against the log's bounds. Raises: InvalidInput, UnknownTopic, UnknownPartition.
-    """
-    await context.broker.refresh_bounds([partition])
-    bounds = context.broker.records.bounds(partition)
-    if text == EARLIEST:
-        return bounds.log_start_offset
-    if text == LATEST:
-        return bounds.last_stable_offset
-    if re.fullmatch(r"-[0-9]{1,19}", text):
-        return await _last(context, partition, int(text[1:]))
-    if re.fullmatch(r"[0-9]{1,19}", text):
-        return min(int(text), _OFFSET_MAX)
-    offset, _ = await context.broker.find_timestamp(partition, _time_of(text))
-    return context.broker.records.bounds(partition).high_watermark if offset < 0 else offset
-
-
-def _time_of(text: str) -> int:
-    if re.fullmatch(r"@[0-9]{1,19}", text):
-        return min(int(text[1:]), _OFFSET_MAX)
-    try:
-        # The plus sign of a time zone arrives as a space, unless it was sent as %2B.
-        time = datetime.fromisoformat(text.replace(" ", "+") if "T" in text else text)
-        return int((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
-        raise InvalidInput(
-            f"{text[:40]!r} is no offset: use a number, earliest, latest, -10 for the last ten, @ and milliseconds"
-            " since 1970, or a time such as 2026-01-31T12:00:00Z",
-            "offset",
-        ) from None
-
-
-async def _last(context: Context, partition: TopicPartition, count: int) -> int:
+async def offset_of_last(broker: Broker, partition: TopicPartition, count: int) -> int:
     """The offset at which the last `count` records begin; that of the first record if there are fewer.
 
-    In a plain topic, HTTP_LAST_SIZE_MAX are searched for them. Elsewhere, what is too large to search (or damaged) is
+    In a plain topic, LAST_FRAMES_SIZE_MAX are searched for them. Elsewhere, what is too large to search (or damaged) is
     counted by offsets, which markers and aborted records have, too.
     """
-    bounds = context.broker.records.bounds(partition)
+    bounds = broker.records.bounds(partition)
     start, end = bounds.log_start_offset, bounds.visible_end
-    topic = context.broker.topics.get(partition.topic)
+    topic = broker.topics.get(partition.topic)
     if count == 0:
         return end
     step = _FIRST_STEP_SIZE if topic.format is Format.PLAIN else count
     while True:
         offset = max(start, end - step)
         try:
-            offsets = await _offsets(context, topic, partition, offset, end)
+            offsets = await _offsets(broker, topic, partition, offset, end)
         except (_TooLarge, Damaged):
             return max(start, end - count)
         if len(offsets) >= count:
             return offsets[-count]
-        if offset == start or (offsets and step >= HTTP_LAST_SIZE_MAX):
+        if offset == start or (offsets and step >= LAST_FRAMES_SIZE_MAX):
             return offsets[0] if offsets else end
         step *= 4
 
 
 class _TooLarge(Exception):
-    """There are more than HTTP_READ_SIZE_MAX bytes of batches."""
+    """There are more than LAST_BATCHES_SIZE_MAX bytes of batches."""
 
 
-async def _offsets(context: Context, topic: Topic, partition: TopicPartition, offset: int, end: int) -> list[int]:
+async def _offsets(broker: Broker, topic: Topic, partition: TopicPartition, offset: int, end: int) -> list[int]:
     """The offsets of all records at or after `offset`."""
     found: list[int] = []
     size = 0
-    while offset < end and (chunk := await read(context, partition, offset, READ_SIZE)).data:
+    while offset < end and (chunk := await read(broker, partition, offset, READ_SIZE)).data:
         size += len(chunk.data)
         if topic.format is Format.PLAIN:
             starts, _ = frames.walk(chunk.data)
             found += [chunk.first_offset + start for start in starts if chunk.first_offset + start >= offset]
-        elif size > HTTP_READ_SIZE_MAX:
+        elif size > LAST_BATCHES_SIZE_MAX:
             raise _TooLarge
         else:
             found += [each for each in _offsets_of_batches(chunk) if each >= offset]
@@ -166,4 +119,4 @@ def _offsets_of_batches(chunk: Chunk) -> Iterator[int]:
             yield from range(header.base_offset, header.next_offset)
         else:
             batch = chunk.data[position : position + header.size]
-            yield from (record.offset for record in decode(batch, HTTP_DECOMPRESSED_SIZE_MAX))
+            yield from (record.offset for record in decode(batch, SHOWN_BATCH_SIZE_MAX))

@@ -1,0 +1,49 @@
+"""The ways in which a request can name an offset."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+
+from logmq.broker.consuming.reading import offset_of_last
+from logmq.model import TopicPartition
+from logmq.protocols.http.context import Context
+from logmq.protocols.http.problems import InvalidInput
+
+EARLIEST = "earliest"
+LATEST = "latest"
+_OFFSET_MAX = 2**63 - 1
+
+
+async def resolve_offset(context: Context, partition: TopicPartition, text: str, field: str = "offset") -> int:
+    """Parse an offset: a number, `earliest`, `latest`, `-10` (the last ten), `@<ms>` or an ISO 8601 time.
+
+    A number is not checked against the log's bounds. Raises: InvalidInput for `field`, UnknownTopic, UnknownPartition.
+    """
+    await context.broker.refresh_bounds([partition])
+    bounds = context.broker.records.bounds(partition)
+    if text == EARLIEST:
+        return bounds.log_start_offset
+    if text == LATEST:
+        return bounds.last_stable_offset
+    if re.fullmatch(r"-[0-9]{1,19}", text):
+        return await offset_of_last(context.broker, partition, int(text[1:]))
+    if re.fullmatch(r"[0-9]{1,19}", text):
+        return min(int(text), _OFFSET_MAX)
+    offset, _ = await context.broker.find_timestamp(partition, _time_of(text, field))
+    return context.broker.records.bounds(partition).high_watermark if offset < 0 else offset
+
+
+def _time_of(text: str, field: str) -> int:
+    if re.fullmatch(r"@[0-9]{1,19}", text):
+        return min(int(text[1:]), _OFFSET_MAX)
+    try:
+        # The plus sign of a time zone arrives as a space, unless it was sent as %2B.
+        time = datetime.fromisoformat(text.replace(" ", "+") if "T" in text else text)
+        return int((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
+    except (ValueError, OverflowError):
+        raise InvalidInput(
+            f"{text[:40]!r} is no offset: use a number, earliest, latest, -10 for the last ten, @ and milliseconds"
+            " since 1970, or a time such as 2026-01-31T12:00:00Z",
+            field,
+        ) from None

@@ -75,6 +75,13 @@ class Access:
         if not self.may_create(topic):
             self._refuse(Operation.CREATE, ResourceType.TOPIC, topic)
 
+    def require_alter(self, topic: str, *, adds_partitions: bool, changes_settings: bool) -> None:
+        """A request that changes nothing needs the right for settings. Raises: NotAuthorized."""
+        if adds_partitions:
+            self.require(Operation.ALTER, ResourceType.TOPIC, topic)
+        if changes_settings or not adds_partitions:
+            self.require(Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic)
+
     def visible(self, topics: Iterable[str]) -> list[str]:
         """The topics that this session may know about."""
         return self.visible_of(topics, lambda name: name)

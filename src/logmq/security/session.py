@@ -61,6 +61,10 @@ class Session:
         """Whether it is this user, and not a certificate with the same name."""
         return self.method not in (None, Method.CERTIFICATE) and self.principal.name == name
 
+    def may_see_tokens(self, name: str) -> bool:
+        """Whether it may list this user's tokens: its own, or with a right, anyone's."""
+        return self.is_user(name) or self.access.may(Operation.DESCRIBE, ResourceType.CLUSTER)
+
     def require_own(self, name: str) -> None:
         """Check that it may change this user's password and tokens: its own, or with a right, anyone's.
 

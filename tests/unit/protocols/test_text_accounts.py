@@ -11,6 +11,8 @@ from tests.unit.protocols.text_session import Session
 from logmq.config import Config
 from logmq.limits import LOGIN_ATTEMPTS_MAX, LOGIN_TIME_MAX_S
 from logmq.security.acl import parse_rule
+from logmq.security.principals import Principal
+from logmq.security.session import Method
 
 PASSWORD = b"correct horse"
 REFUSED = b"ERR NOT_AUTHENTICATED say who you are first: AUTH <user> <password>\n"
@@ -115,6 +117,13 @@ async def test_users_are_made_shown_and_deleted(session: Session) -> None:
     assert await ask(carol, b"ACLS") == b"END 0\n"
     assert await ask(root, b"DROPUSER carol") == b"OK\n"
     assert await ask(carol, b"ACLS") == REFUSED
+
+
+async def test_a_certificate_is_not_the_user_of_its_name(session: Session) -> None:
+    """It does not see that user's tokens."""
+    await session.security.tokens.create("alice", "ci")
+    session.connection._session.become(Principal("alice"), Method.CERTIFICATE)
+    assert await ask(session, b"TOKENS") == b"END 0\n"
 
 
 async def test_everybody_may_change_what_is_their_own(session: Session) -> None:

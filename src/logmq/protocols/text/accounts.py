@@ -26,7 +26,6 @@ from logmq.protocols.text.requests import (
     Quit,
     SetPassword,
 )
-from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Method
 
 BEFORE_LOGIN = frozenset({Authenticate, Blank, Help, Invalid, Ping, Quit})
@@ -80,9 +79,7 @@ async def drop_user(context: Context, request: DropUser) -> bytes:
 
 def list_tokens(context: Context, _request: ListTokens) -> bytes:
     """A `TOKEN` line for each token, then `END <count>`."""
-    tokens = context.security.tokens.all()
-    if not context.access.may(Operation.DESCRIBE, ResourceType.CLUSTER):
-        tokens = [token for token in tokens if token.user == context.session.principal.name]
+    tokens = [token for token in context.security.tokens.all() if context.session.may_see_tokens(token.user)]
     lines = [
         f"TOKEN {each.user} {each.name} {each.created_ms} {'never' if each.expires_ms is None else each.expires_ms}\n"
         for each in tokens

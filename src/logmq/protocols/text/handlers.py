@@ -147,13 +147,9 @@ async def create_topic(context: Context, request: CreateTopic) -> bytes:
 
 async def alter_topic(context: Context, request: AlterTopic) -> bytes:
     """`OK`, once the change is durable."""
-    if request.partition_count is not None:
-        context.access.require(Operation.ALTER, ResourceType.TOPIC, request.topic)
-    if request.overrides or request.partition_count is None:
-        context.access.require(Operation.ALTER_CONFIGS, ResourceType.TOPIC, request.topic)
-    await context.broker.topics.alter(
-        request.topic, partition_count=request.partition_count, overrides=request.overrides
-    )
+    count, overrides = request.partition_count, request.overrides
+    context.access.require_alter(request.topic, adds_partitions=count is not None, changes_settings=bool(overrides))
+    await context.broker.topics.alter(request.topic, partition_count=count, overrides=overrides)
     return OK
 
 

@@ -153,23 +153,15 @@ async def describe_topic(request: Request) -> Response:
 
 async def alter_topic(request: Request) -> Response:
     """Add partitions and change settings. Durability: as `create_topic`."""
-    _check_change(request, change := await json_of(request, _TOPIC_CHANGE))
-    context = context_of(request)
-    topic = await context.broker.topics.alter(
-        request.path_params["topic"],
+    change, name = await json_of(request, _TOPIC_CHANGE), request.path_params["topic"]
+    access = access_of(request)
+    access.require_alter(name, adds_partitions=change.partitions is not None, changes_settings=bool(change.settings))
+    topic = await context_of(request).broker.topics.alter(
+        name,
         partition_count=change.partitions,
         overrides={name: setting_text(value) for name, value in change.settings.items()},
     )
     return answer_json(await _describe(request, topic))
-
-
-def _check_change(request: Request, change: TopicChange) -> None:
-    """Raises: NotAuthorized."""
-    access, name = access_of(request), request.path_params["topic"]
-    if change.partitions is not None:
-        access.require(Operation.ALTER, ResourceType.TOPIC, name)
-    if change.settings or change.partitions is None:
-        access.require(Operation.ALTER_CONFIGS, ResourceType.TOPIC, name)
 
 
 async def drop_topic(request: Request) -> Response:

@@ -16,7 +16,6 @@ from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of
-from logmq.security.access import Operation, ResourceType
 from logmq.security.tokens import Token
 from logmq.security.users import User
 
@@ -123,11 +122,8 @@ async def delete_user(request: Request) -> Response:
 
 async def list_tokens(request: Request) -> Response:
     """List all tokens, or only one's own without the right to see others."""
-    session = session_of(request)
-    tokens = context_of(request).security.tokens.all()
-    if not session.access.may(Operation.DESCRIBE, ResourceType.CLUSTER):
-        tokens = [token for token in tokens if session.is_user(token.user)]
-    return answer_json(TokensAnswer([_token(each) for each in tokens]))
+    session, tokens = session_of(request), context_of(request).security.tokens.all()
+    return answer_json(TokensAnswer([_token(each) for each in tokens if session.may_see_tokens(each.user)]))
 
 
 async def create_token(request: Request) -> Response:

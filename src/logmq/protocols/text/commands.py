@@ -7,6 +7,7 @@ of its line, unchanged. The bytes of a WRITE follow its line.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from operator import call
 from typing import Any, TypeAlias
 
 from msgspec import Struct
@@ -138,6 +139,18 @@ _TARGET = "<topic>[/<partition>]"
 _START = "<offset|earliest|latest>"
 
 
+def _words(kind: Any, **parsers: Callable[[bytes], object]) -> Callable[[bytes], Parsed]:
+    """The parser of a command that has one word for each field of its request, by the words' names."""
+    names = [f"<{name}>" for name in parsers]
+
+    def parse(rest: bytes) -> Request:
+        words = split_words(rest, _usage(kind.command), names)
+        request: Request = kind(*map(call, parsers.values(), words))
+        return request
+
+    return parse
+
+
 def _produce(rest: bytes) -> Produce:
     target, space, payload = rest.partition(b" ")
     if not target and not space:
@@ -166,11 +179,6 @@ def _consume(rest: bytes) -> Consume | ConsumeEdge | ConsumeMany:
     return ConsumeEdge(partition, start) if isinstance(start, Edge) else Consume(partition, [start])
 
 
-def _follow(rest: bytes) -> Follow:
-    words = split_words(rest, _usage("FOLLOW"), ("<topic>", "<offset>"))
-    return Follow(parse_partition(words[0]), parse_start(words[1]))
-
-
 def _create(rest: bytes) -> CreateTopic:
     words = split_words(rest, _usage("CREATE"), ("<topic>",), _SETTING_COUNT_MAX)
     topic = parse_topic(words[0])
@@ -188,32 +196,6 @@ def _alter(rest: bytes) -> AlterTopic:
     if count == "default":
         raise BadCount(b"default", PARTITION_COUNT_MAX)
     return AlterTopic(topic, None if count is None else parse_partition_count(count.encode()), overrides)
-
-
-def _describe(rest: bytes) -> DescribeTopic:
-    return DescribeTopic(parse_topic(split_words(rest, _usage("DESCRIBE"), ("<topic>",))[0]))
-
-
-def _drop(rest: bytes) -> DropTopic:
-    return DropTopic(parse_topic(split_words(rest, _usage("DROP"), ("<topic>",))[0]))
-
-
-def _commit(rest: bytes) -> Commit:
-    words = split_words(rest, _usage("COMMIT"), ("<group>", "<topic>", "<offset>"))
-    return Commit(parse_group(words[0]), parse_partition(words[1]), parse_offset(words[2]))
-
-
-def _committed(rest: bytes) -> GetCommitted:
-    words = split_words(rest, _usage("COMMITTED"), ("<group>", "<topic>"))
-    return GetCommitted(parse_group(words[0]), parse_partition(words[1]))
-
-
-def _group(rest: bytes) -> DescribeGroup:
-    return DescribeGroup(parse_group(split_words(rest, _usage("GROUP"), ("<group>",))[0]))
-
-
-def _forget(rest: bytes) -> DeleteGroup:
-    return DeleteGroup(parse_group(split_words(rest, _usage("FORGET"), ("<group>",))[0]))
 
 
 def _acl(rest: bytes) -> ChangeRule:
@@ -249,27 +231,10 @@ def _user_and_password(rest: bytes, usage: str) -> tuple[str, str]:
     return parse_user(user), parse_password(password, usage)
 
 
-def _drop_user(rest: bytes) -> DropUser:
-    return DropUser(parse_user(split_words(rest, _usage("DROPUSER"), ("<user>",))[0]))
-
-
 def _add_token(rest: bytes) -> AddToken:
     words = split_words(rest, _usage("ADDTOKEN"), ("<user>", "<name>"), 1)
     expires_ms = parse_expiry(words[2]) if len(words) > 2 else None
     return AddToken(parse_user(words[0]), parse_user(words[1]), expires_ms)
-
-
-def _drop_token(rest: bytes) -> DropToken:
-    words = split_words(rest, _usage("DROPTOKEN"), ("<user>", "<name>"))
-    return DropToken(parse_user(words[0]), parse_user(words[1]))
-
-
-def _alone(name: str, request: Request) -> Callable[[bytes], Request]:
-    def parse(rest: bytes) -> Request:
-        split_words(rest, name, ())
-        return request
-
-    return parse
 
 
 def _usage(name: str) -> str:
@@ -292,7 +257,8 @@ _TABLE = (
         "CONSUME greetings 0", _consume, needs("read topic")),
     Command("FOLLOW", f"{_TARGET} {_START}",
         "reads on and on, as messages come, until a line is sent (an empty one will do)",
-        "MESSAGE lines, then END <next offset>", "FOLLOW greetings earliest", _follow, needs("read topic")),
+        "MESSAGE lines, then END <next offset>", "FOLLOW greetings earliest",
+        _words(Follow, topic=parse_partition, offset=parse_start), needs("read topic")),
     Command("CREATE", "<topic> [<partitions>] [<setting>=<value> ...]", "creates a topic",
         "OK", "CREATE orders 3 retention.ms=7d",
         _create, needs(remark="create topic, or create cluster"), "topic.create"),
@@ -301,28 +267,33 @@ _TABLE = (
         "OK", "ALTER orders partitions=6 retention.ms=default",
         _alter, needs(remark="alter topic for partitions, alter_configs topic for settings"), "topic.alter"),
     Command("TOPICS", "", "lists the topics", "TOPIC <name> <partitions> <format> lines, then END <count>", "TOPICS",
-        _alone("TOPICS", ListTopics()), needs(remark="lists what may be described")),
+        _words(ListTopics), needs(remark="lists what may be described")),
     Command("DESCRIBE", "<topic>", "shows a topic's settings and partitions",
         "a TOPIC line, SETTING and PARTITION lines, then END <partition count>", "DESCRIBE orders",
-        _describe, needs("describe topic", remark="settings are shown with describe_configs topic")),
+        _words(DescribeTopic, topic=parse_topic),
+        needs("describe topic", remark="settings are shown with describe_configs topic")),
     Command("DROP", "<topic>", "deletes a topic with all its messages", "OK", "DROP orders",
-        _drop, needs("delete topic"), "topic.delete"),
+        _words(DropTopic, topic=parse_topic), needs("delete topic"), "topic.delete"),
     Command("COMMIT", f"<group> {_TARGET} <offset>", "remembers how far a group has come",
-        "OK", "COMMIT billing orders/2 1040", _commit, needs("read group", "read topic")),
+        "OK", "COMMIT billing orders/2 1040",
+        _words(Commit, group=parse_group, topic=parse_partition, offset=parse_offset),
+        needs("read group", "read topic")),
     Command("COMMITTED", f"<group> {_TARGET}", "says how far a group has come",
-        "OFFSET <offset> or NONE", "COMMITTED billing orders/2", _committed, needs("describe group", "describe topic")),
+        "OFFSET <offset> or NONE", "COMMITTED billing orders/2",
+        _words(GetCommitted, group=parse_group, topic=parse_partition), needs("describe group", "describe topic")),
     Command("GROUPS", "", "lists the groups", "GROUP <state> <members> <name> lines, then END <count>", "GROUPS",
-        _alone("GROUPS", ListGroups()), needs(remark="lists what may be described")),
+        _words(ListGroups), needs(remark="lists what may be described")),
     Command("GROUP", "<group>",
         "shows who reads what in a group, how far it has come in each partition, and how far it is behind",
         "a GROUP line, MEMBER <host> <client id> <member id> lines each with READS <topic>/<partition> lines,"
         " OFFSET <topic>/<partition> <offset> <high watermark> <lag> lines, then END <count>",
-        "GROUP billing", _group, needs("describe group", remark="shows topics that may be described")),
+        "GROUP billing", _words(DescribeGroup, group=parse_group),
+        needs("describe group", remark="shows topics that may be described")),
     Command("FORGET", "<group>", "deletes a group that has no members, with all that it committed",
-        "OK", "FORGET billing", _forget, needs("delete group"), "group.delete"),
+        "OK", "FORGET billing", _words(DeleteGroup, group=parse_group), needs("delete group"), "group.delete"),
     Command("ACLS", "", "lists the rules of access",
         "ACL <allow|deny> <user> <operation> <resource> <host> lines, then END <count>", "ACLS",
-        _alone("ACLS", ListRules()), needs("describe cluster")),
+        _words(ListRules), needs("describe cluster")),
     Command("ACL", "<add|remove> <allow|deny> <user> <operation> <resource> [<host>]",
         "adds a rule of access, or removes one: a resource is topic:orders, topic:logs.*, group:*, or cluster",
         "OK", "ACL add allow User:alice read topic:orders", _acl, needs("alter cluster"), "acl.change"),
@@ -330,25 +301,26 @@ _TABLE = (
         "OK", "AUTH alice correct-horse", _auth, needs()),
     Command("USERS", "", "lists the users",
         "USER <name> <user|superuser> <made, in ms> <mechanisms> lines, then END <count>", "USERS",
-        _alone("USERS", ListUsers()), needs("describe cluster")),
+        _words(ListUsers), needs("describe cluster")),
     Command("ADDUSER", "<user> <user|superuser> <password>", "adds a user; superusers may do everything",
         "OK", "ADDUSER bob user staple-battery", _add_user, needs("alter cluster"), "user.create"),
     Command("PASSWORD", "<user> <password>", "gives a user another password", "OK", "PASSWORD bob another-staple",
         _password, needs(remark="alter cluster, but for one's own"), "user.password"),
     Command("DROPUSER", "<user>", "deletes a user with its tokens", "OK", "DROPUSER bob",
-        _drop_user, needs("alter cluster"), "user.delete"),
+        _words(DropUser, user=parse_user), needs("alter cluster"), "user.delete"),
     Command("TOKENS", "", "lists the tokens, which programs use over HTTP in place of a password",
         "TOKEN <user> <name> <made, in ms> <valid until, in ms|never> lines, then END <count>", "TOKENS",
-        _alone("TOKENS", ListTokens()), needs(remark="describe cluster to see all; else one's own")),
+        _words(ListTokens), needs(remark="describe cluster to see all; else one's own")),
     Command("ADDTOKEN", "<user> <name> [<valid until, in ms>]", "creates a token of a user, and shows it this once",
         "SECRET <token>", "ADDTOKEN alice ci 1893456000000",
         _add_token, needs(remark="alter cluster, but for one's own"), "token.create"),
     Command("DROPTOKEN", "<user> <name>", "revokes a token", "OK", "DROPTOKEN alice ci",
-        _drop_token, needs(remark="alter cluster, but for one's own"), "token.delete"),
-    Command("PING", "", "asks whether the broker is there", "PONG", "PING", _alone("PING", Ping()), needs()),
+        _words(DropToken, user=parse_user, name=parse_user),
+        needs(remark="alter cluster, but for one's own"), "token.delete"),
+    Command("PING", "", "asks whether the broker is there", "PONG", "PING", _words(Ping), needs()),
     Command("HELP", "", "lists the commands", "a HELP line for each, then END", "HELP",
-        _alone("HELP", Help()), needs()),
-    Command("QUIT", "", "closes the connection", "BYE", "QUIT", _alone("QUIT", Quit()), needs()),
+        _words(Help), needs()),
+    Command("QUIT", "", "closes the connection", "BYE", "QUIT", _words(Quit), needs()),
 )  # fmt: skip
 
 COMMANDS: Mapping[bytes, Command] = {command.name.encode(): command for command in _TABLE}

@@ -29,6 +29,7 @@ from logmq.protocols.http.handlers import (
 from logmq.protocols.http.handlers.console import console_routes
 from logmq.protocols.http.handlers.documents import document_routes
 from logmq.protocols.http.records.stored_records import RecordAnswer
+from logmq.protocols.http.requests.bodies import EVENTS
 from logmq.protocols.http.rest_proxy import v2, v3
 from logmq.protocols.rights import needs
 
@@ -80,7 +81,7 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute("POST", "/topics/{topic}/copies", copies.copy_topic, "Copy a topic, with progress", "Topics",
         rights=needs("read topic", remark="write topic for the target; for a new one also create topic,"
         " and describe_configs topic for the source"), action="topic.copy", body=copies.NewCopy,
-        answer=copies.CopyProgress, answer_types=("application/json", copies.EVENTS),
+        answer=copies.CopyProgress, answer_types=("application/json", EVENTS),
         problems=(403, 404, 409, 429, 507), quota="produce"),
     ApiRoute("GET", "/topics/{topic}/records/{offset}", records.download_record, "Download the value of a record",
         "Records", records.DownloadQuery, rights=needs("read topic"),
@@ -89,7 +90,7 @@ API_ROUTES: Sequence[ApiRoute] = (
         keys.KeyQuery, rights=needs("read topic"), answer=RecordAnswer, problems=(404,), quota="fetch"),
     ApiRoute("GET", "/topics/{topic}/search", search.search_records, "Search records, with progress", "Records",
         search.SearchQuery, rights=needs("read topic"),
-        answer_types=(search.EVENTS,), problems=(404, 429), quota="fetch"),
+        answer_types=(EVENTS,), problems=(404, 429), quota="fetch"),
     ApiRoute("POST", "/transactions", transactions.run_transaction,
         "Store records of several topics and offsets of groups, all or nothing", "Records",
         rights=needs(remark="write topic for records, read group and read topic for offsets"),
@@ -159,7 +160,7 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("alter_configs cluster"), action="quota.alter", status=204, problems=(403,)),
     ApiRoute("GET", "/topics/{topic}/stream", stream.stream, "Follow a topic", "Live", stream.StreamQuery,
         rights=needs("read topic", remark="over a WebSocket write topic to produce"),
-        answer_types=("text/event-stream",), problems=(404, 416), quota="fetch"),
+        answer_types=(EVENTS,), problems=(404, 416), quota="fetch"),
     # These handlers check the rights themselves, to refuse in the REST Proxy's form.
     ApiRoute("POST", "/topics/{topic}", rest_proxy.produce_v2, "Store records (v2)", "REST Proxy",
         rights=needs(remark="write topic, and create to make it"),
@@ -191,7 +192,7 @@ API_ROUTES: Sequence[ApiRoute] = (
         statuses=(200,), quota="produce", alias=_DURABLE_STREAM_OF_TOOLS),
     ApiRoute("GET", DURABLE_STREAM, durable_reads.read_stream, "Read or follow a durable stream", "Durable Streams",
         durable_reads.StreamQuery, rights=needs("read topic"),
-        answer_types=(ANY_TYPE, "text/event-stream"), problems=(404, 410), statuses=(204, 304),
+        answer_types=(ANY_TYPE, EVENTS), problems=(404, 410), statuses=(204, 304),
         quota="fetch", alias=_DURABLE_STREAM_OF_TOOLS),
     ApiRoute("DELETE", DURABLE_STREAM, durable_streams.delete_stream, "Delete a durable stream", "Durable Streams",
         rights=needs("delete topic"), action="topic.delete",

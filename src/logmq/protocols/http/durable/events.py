@@ -29,6 +29,7 @@ from logmq.protocols.http.durable.offsets import offset_text
 from logmq.protocols.http.durable.reader import Reader
 from logmq.protocols.http.durable.refusals import Refused
 from logmq.protocols.http.problems import problem_of
+from logmq.protocols.http.requests.bodies import event_of
 
 _LINE_END = re.compile(rb"\r\n|\r|\n")
 
@@ -51,7 +52,7 @@ async def events(reader: Reader, offset: int, cursor: str) -> AsyncIterator[byte
                     return
     except LogMQError as error:
         problem = problem_of(Refused(error) if isinstance(error, StreamRefusal) else error)
-        yield b"event: error\ndata: " + msgspec.json.encode(problem) + b"\n\n"
+        yield event_of("error", problem)
 
 
 class _Content:

@@ -16,7 +16,7 @@ from logmq.peers.peers import Asking
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.forwarding.calls import HTTP, HTTP_END, HTTP_MORE, Answer, Headers, Numbered, Question
-from logmq.protocols.http.requests.long_poll import gone
+from logmq.protocols.http.requests.long_poll import until_gone
 from logmq.security.session import Session
 from logmq.storage.engine import Node
 
@@ -58,7 +58,7 @@ def _question(request: Request) -> Question:
 
 async def _unless_gone(request: Request, asked: Coroutine[Any, Any, T]) -> T:
     """Wait for an answer as long as the client is connected. Raises: ClientDisconnect."""
-    asking, leaving = asyncio.ensure_future(asked), asyncio.ensure_future(gone(request))
+    asking, leaving = asyncio.ensure_future(asked), asyncio.ensure_future(until_gone(request.receive))
     try:
         await asyncio.wait([asking, leaving], return_when=asyncio.FIRST_COMPLETED)
         if not asking.done():

@@ -16,7 +16,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from logmq.broker.copying.conversion import Choose, Conversion, Span
 from logmq.broker.copying.topic_copy import TopicCopy
@@ -30,13 +30,12 @@ from logmq.protocols.http.context import Context, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.problems import Fault, InvalidInput, problem_of
 from logmq.protocols.http.records.offsets import resolve_offset
-from logmq.protocols.http.requests.bodies import JSON, answer_json, json_of
+from logmq.protocols.http.requests.bodies import EVENTS, JSON, answer_events, answer_json, event_of, json_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import wanted_type
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
 
-EVENTS = "text/event-stream"
 _PROGRESS_INTERVAL_S = 0.2
 _RETRY_AFTER_MS = 1000
 
@@ -79,7 +78,7 @@ async def copy_topic(request: Request) -> Response:
     running = RunningCopy(context, session, copy, conversion, is_new=not wanted.append)
     if wanted_type(request, (JSON, EVENTS)) == JSON:
         return answer_json(await running.result(request))
-    return StreamingResponse(running.events(), headers={"Cache-Control": "no-store"}, media_type=EVENTS)
+    return answer_events(running.events())
 
 
 def _check_rights(session: Session, source: Topic, wanted: NewCopy) -> None:
@@ -209,7 +208,7 @@ class RunningCopy:
         """The progress, until the copy is complete or has failed."""
         try:
             while not self._task.done():
-                yield _event("progress", self._progress())
+                yield event_of("progress", self._progress())
                 await asyncio.wait([self._task], timeout=_PROGRESS_INTERVAL_S)
                 if self._context.stopping.is_set():
                     self._task.cancel()
@@ -221,10 +220,10 @@ class RunningCopy:
     def _outcome(self) -> bytes:
         error = Unavailable("the broker is stopping") if self._task.cancelled() else self._task.exception()
         if error is None:
-            return _event("end", self._progress())
+            return event_of("end", self._progress())
         if not isinstance(error, LogMQError):
             raise error
-        return _event("problem", problem_of(error))
+        return event_of("problem", problem_of(error))
 
     def _progress(self) -> CopyProgress:
         copy = self._copy
@@ -232,7 +231,3 @@ class RunningCopy:
 
 
 _NEW_COPY = msgspec.json.Decoder(NewCopy)
-
-
-def _event(name: str, data: msgspec.Struct) -> bytes:
-    return b"event: %b\ndata: %b\n\n" % (name.encode(), msgspec.json.encode(data))

@@ -11,13 +11,13 @@ A thread scans the log slice by slice, so that other requests are served meanwhi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
-from typing import Annotated, Any, Literal
+from collections.abc import AsyncIterator
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
 from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.searching import FIELDS, Scanned, Text, search
@@ -30,10 +30,9 @@ from logmq.protocols.http.problems import InvalidInput, problem_of
 from logmq.protocols.http.records.decoded_records import DecodingQuery, View, answers_of
 from logmq.protocols.http.records.decoded_search import search_decoded
 from logmq.protocols.http.records.offsets import resolve_offset
-from logmq.protocols.http.requests.bodies import query_of
+from logmq.protocols.http.requests.bodies import answer_events, event_of, query_of
 from logmq.security.access import Access, Operation, ResourceType
 
-EVENTS = "text/event-stream"
 _PROGRESS_INTERVAL_S = 0.2
 _MATCHES_MAX = 10_000
 _RETRY_AFTER_MS = 1000
@@ -86,16 +85,12 @@ async def search_records(request: Request) -> Response:
     if context.searches.locked():
         raise Throttled(f"{HTTP_SEARCHES_MAX} searches are going on, which is as many as may", _RETRY_AFTER_MS)
     if request.method == "HEAD":
-        return _answer(())
+        return answer_events(())
     text = Text(query.query, fields, ignore_case=query.ignore_case)
     events = Search(context, access_of(request), text, query.until, query.matches_max, query.view()).run(
         list(zip(partitions, starts, strict=True))
     )
-    return _answer(events)
-
-
-def _answer(events: AsyncIterable[bytes] | Iterable[bytes]) -> Response:
-    return StreamingResponse(events, headers={"Cache-Control": "no-store"}, media_type=EVENTS)
+    return answer_events(events)
 
 
 class Search:
@@ -119,11 +114,11 @@ class Search:
                     async for event in self._scan(partition, offset):
                         yield event
                 except LogMQError as error:
-                    yield _event("problem", problem_of(error))
+                    yield event_of("problem", problem_of(error))
                 if self._reason() != "end":
                     break
-            yield _event("progress", self._progress)
-            yield _event("end", self._end())
+            yield event_of("progress", self._progress)
+            yield event_of("end", self._end())
 
     def _reason(self) -> Literal["end", "matches_max", "stopping"]:
         if self._matches_left == 0:
@@ -140,12 +135,12 @@ class Search:
         await self._context.broker.refresh_bounds([partition])
         end = min(self._until, self._context.broker.records.bounds(partition).last_stable_offset)
         progress.partition, progress.offset, progress.end_offset = partition.index, min(offset, end), end
-        yield _event("progress", progress)
+        yield event_of("progress", progress)
         while progress.offset < end and self._reason() == "end":
             try:
                 found = await self._scan_slice(partition)
             except (Damaged, UnreadableBatch) as error:
-                yield _event("problem", problem_of(error))
+                yield event_of("problem", problem_of(error))
                 progress.offset = max(error.next_offset, progress.offset + 1)
                 continue
             except OffsetOutOfRange as error:  # deleted meanwhile
@@ -154,10 +149,10 @@ class Search:
             self._matches_left -= len(found.matches)
             topic = self._context.broker.topics.get(partition.topic)
             for match in await answers_of(self._context, topic, partition.index, found.matches, self._view):
-                yield _event("match", match)
+                yield event_of("match", match)
             if (now_s := self._context.clock.monotonic()) - self._told_s >= _PROGRESS_INTERVAL_S:
                 self._told_s = now_s
-                yield _event("progress", progress)
+                yield event_of("progress", progress)
 
     async def _scan_slice(self, partition: TopicPartition) -> Scanned:
         """Scan the next slice. Raises: LogMQError."""
@@ -174,10 +169,3 @@ class Search:
         progress.scanned_bytes += len(chunk.data)
         progress.offset = max(found.next_offset, progress.offset + 1)
         return found
-
-
-_encode: Callable[[Any], bytes] = msgspec.json.Encoder().encode
-
-
-def _event(name: str, data: Any) -> bytes:
-    return b"event: %b\ndata: %b\n\n" % (name.encode(), _encode(data))

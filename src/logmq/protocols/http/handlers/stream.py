@@ -27,6 +27,7 @@ from logmq.protocols.http.records.decoded_records import DecodingQuery
 from logmq.protocols.http.records.offsets import LATEST
 from logmq.protocols.http.records.stored_records import Values
 from logmq.protocols.http.requests.bodies import query_of
+from logmq.protocols.http.requests.long_poll import until_gone
 from logmq.security.access import Operation, ResourceType
 
 _GOING_AWAY, _POLICY, _FAILED = 1001, 1008, 1011
@@ -114,7 +115,7 @@ class EventStream(Response):
 
     async def _stream(self, output: Output, receive: Receive) -> None:
         async with self._opening.subscribe(output) as subscription:
-            gone = asyncio.ensure_future(_disconnected(receive))
+            gone = asyncio.ensure_future(until_gone(receive))
             try:
                 await _first_of(gone, subscription.ended, self._opening.hub.stopping)
             finally:
@@ -122,11 +123,6 @@ class EventStream(Response):
         too_slow = subscription.ended.done() and subscription.ended.result() is End.TOO_SLOW
         if too_slow or not await output.drained(_LAST_TIME_MAX_S):
             output.abort()
-
-
-async def _disconnected(receive: Receive) -> None:
-    while (await receive())["type"] != "http.disconnect":
-        pass
 
 
 async def _first_of(*futures: asyncio.Future[Any]) -> None:

@@ -19,6 +19,7 @@ import msgspec
 
 from logmq.protocols.http.problems import Problem
 from logmq.protocols.http.records.stored_records import RecordAnswer
+from logmq.protocols.http.requests.bodies import event_of
 
 _RETRY_MS = 2000
 """Time after which EventSource reconnects. A restart of the broker takes a fraction of a second."""
@@ -75,7 +76,7 @@ class ServerSentEvents:
 
     def problem(self, problem: Problem) -> bytes:
         """An event of its own name."""
-        return self._frame(b"event: problem\ndata: " + _encode(problem) + b"\n\n")
+        return self._frame(event_of("problem", problem))
 
 
 class SocketMessages:

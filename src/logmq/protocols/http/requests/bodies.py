@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
 import msgspec
 from starlette.requests import ClientDisconnect, HTTPConnection, Request
-from starlette.responses import Response
+from starlette.responses import Response, StreamingResponse
 
 from logmq.limits import (
     HTTP_BODY_SILENCE_MAX_S,
@@ -27,6 +27,7 @@ from logmq.utf8 import WrongEncoding, as_utf8
 T = TypeVar("T")
 
 JSON = "application/json"
+EVENTS = "text/event-stream"
 _HELD = "logmq.body"
 
 
@@ -187,3 +188,13 @@ def check_object_count(data: bytes) -> None:
 def answer_json(content: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
     """An answer in JSON."""
     return Response(msgspec.json.encode(content), status, headers, JSON)
+
+
+def answer_events(events: AsyncIterable[bytes] | Iterable[bytes]) -> Response:
+    """An answer of Server-Sent Events."""
+    return StreamingResponse(events, headers={"Cache-Control": "no-store"}, media_type=EVENTS)
+
+
+def event_of(name: str, data: Any) -> bytes:
+    """A Server-Sent Event with JSON."""
+    return b"event: %b\ndata: %b\n\n" % (name.encode(), msgspec.json.encode(data))

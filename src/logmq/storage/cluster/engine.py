@@ -27,7 +27,14 @@ from logmq.storage.cluster.restoring import restore
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.object_store import connect
 from logmq.storage.cluster.services.own_address import own_address
-from logmq.storage.cluster.services.services import Keys, Objects, OutcomeUnknown, Presence, until_answered
+from logmq.storage.cluster.services.services import (
+    Keys,
+    Objects,
+    OutcomeUnknown,
+    Presence,
+    answered_within,
+    until_answered,
+)
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.succession import bury_predecessor, place_of, this_machine
 from logmq.storage.cluster.view import announcement
@@ -40,6 +47,8 @@ LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""
 _RESTORE_PATIENCE_S = 10.0
 """How long a start waits for brokers of an old snapshot of etcd, beyond their leases."""
+_ELECTION_PATIENCE_S = 15.0
+"""How long a start waits for etcd to elect a leader, as is likely when a machine has just died."""
 _EVERY_INTERFACE = ("0.0.0.0", "::")
 
 
@@ -77,7 +86,6 @@ class ClusterEngine:
         stack.push_async_callback(member.store.close)
         stack.push_async_callback(member.close)
         with _failing_the_start("the cluster cannot be read"):
-            # Retried after a missing answer: etcd may be electing a leader, as is likely when a machine has just died.
             await until_answered(partial(claim, keys, objects))
             await member.open()
         for work in (member.run(), until_answered(member.store.report_missing)):
@@ -126,6 +134,11 @@ class _Announced(NamedTuple):
 
 async def _announce(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
     """Announce this broker, with a lease. Raises: StartupError, OutcomeUnknown, LogMQError, ForeignObjects."""
+    return await answered_within(_ELECTION_PATIENCE_S, partial(_announce_once, keys, objects, config, address))
+
+
+async def _announce_once(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
+    """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
     incarnation = f"{int(time.time() * 1000):012x}-{uuid4().hex[:8]}"
     await check(keys, objects)
     await _bring_up_to_date(keys, objects, config)

@@ -8,8 +8,8 @@ import pytest
 from tests.simulation.cluster.virtual_time import run
 
 from logmq.errors import StartupError
-from logmq.storage.cluster.services.etcd_nodes import Address, Nodes, Refused
-from logmq.storage.cluster.services.services import OutcomeUnknown
+from logmq.storage.cluster.services.etcd_nodes import Address, Nodes
+from logmq.storage.cluster.services.services import OutcomeUnknown, Refused
 
 
 def test_an_address_with_everything() -> None:

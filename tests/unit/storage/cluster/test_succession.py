@@ -6,9 +6,12 @@ from random import Random
 
 import pytest
 from tests.simulation.cluster.virtual_time import run
-from tests.simulation.cluster.world import Faults, Link, World
+from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 
+from logmq.config import Config
+from logmq.storage.cluster.engine import _announce
 from logmq.storage.cluster.formats import BROKERS
+from logmq.storage.cluster.services.services import OutcomeUnknown
 from logmq.storage.cluster.succession import bury_predecessor, place_of, this_machine
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Node
@@ -48,6 +51,31 @@ def test_a_command_has_no_address() -> None:
         await link.announce(BROKERS + "other", announcement(Node(1, "command", 0), "1", HERE), 6)
         await bury_predecessor(link, ("command", 0), HERE)
         assert BROKERS + "other" in world.values
+
+    run(start())
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_start_outlasts_missing_answers(seed: int) -> None:
+    """As while etcd elects a leader. What the unanswered attempts have announced does not stay."""
+
+    async def start() -> None:
+        world = World()
+        link = Link(world, Random(seed), Faults(lost_reply=0.3, delay_max_s=0))
+        node, leadership, _ = await _announce(link, LinkObjects(link), Config(), ("10.0.0.1", 8080))
+        assert [key for key in world.values if key.startswith(BROKERS)] == [BROKERS + leadership.incarnation]
+        assert node.node_id == 1
+
+    run(start())
+
+
+def test_a_start_does_not_wait_for_ever() -> None:
+    """Whoever started the broker learns why it failed."""
+
+    async def start() -> None:
+        link = Link(World(), Random(1), Faults(lost_request=1))
+        with pytest.raises(OutcomeUnknown, match="the request was lost"):
+            await _announce(link, LinkObjects(link), Config(), ("10.0.0.1", 8080))
 
     run(start())
 

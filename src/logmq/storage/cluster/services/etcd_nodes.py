@@ -28,7 +28,7 @@ from etcd3aio.lease import LeaseService
 
 from logmq.errors import StartupError
 from logmq.limits import MIB
-from logmq.storage.cluster.services.services import RETRY_S, OutcomeUnknown
+from logmq.storage.cluster.services.services import OutcomeUnknown, Refused, answered_within
 
 T = TypeVar("T")
 
@@ -60,10 +60,6 @@ _ADVICE = {
     "permission denied": "etcd's user may not read and write here: grant its role the keys that begin with /logmq/",
 }
 """Advice for etcd's own error messages."""
-
-
-class Refused(OutcomeUnknown):
-    """A failure that retrying does not cure: somebody must change something first."""
 
 
 class TooLarge(OutcomeUnknown):
@@ -185,18 +181,14 @@ class Nodes:
 
         Raises: OutcomeUnknown: no node has answered; Refused: retrying does not help.
         """
-        clock = asyncio.get_running_loop()
-        until = clock.time() + patience_s
-        while True:
-            for _ in self._nodes:
-                try:
-                    await ask()
-                    return
-                except OutcomeUnknown as error:
-                    last = error
-            if isinstance(last, Refused) or clock.time() >= until:
-                raise last
-            await asyncio.sleep(RETRY_S)
+
+        async def ask_each() -> None:
+            for _ in self._nodes[1:]:
+                with suppress(OutcomeUnknown):
+                    return await ask()
+            return await ask()
+
+        await answered_within(patience_s, ask_each)
 
     async def log_in(self) -> None:
         """Get a token, if the address has a user; it expires after some minutes. Raises: OutcomeUnknown."""

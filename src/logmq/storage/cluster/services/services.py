@@ -30,6 +30,10 @@ class OutcomeUnknown(Exception):
     """The service did not answer: the request was carried out, or will be later, or never."""
 
 
+class Refused(OutcomeUnknown):
+    """A failure that retrying does not cure: somebody must change something first."""
+
+
 class ObjectMissing(Exception):
     """There is no object of this name."""
 
@@ -108,3 +112,16 @@ async def until_answered(ask: Callable[[], Awaitable[T]], pause_s: float = RETRY
             return await ask()
         except OutcomeUnknown:
             await asyncio.sleep(pause_s)
+
+
+async def answered_within(patience_s: float, ask: Callable[[], Awaitable[T]]) -> T:
+    """As `until_answered`, for a caller that can give up. Raises: OutcomeUnknown, the last; Refused, the first."""
+    loop = asyncio.get_running_loop()
+    until = loop.time() + patience_s
+    while True:
+        try:
+            return await ask()
+        except OutcomeUnknown as error:
+            if isinstance(error, Refused) or loop.time() >= until:
+                raise
+        await asyncio.sleep(RETRY_S)

@@ -31,7 +31,7 @@ from logmq.storage.transactions import Transactions
 
 Row = dict[str, Any]
 
-_KINDS_OF_FILES = {"log": "segment", "index": "index", "torn": "no whole records"}
+_KINDS_OF_FILES = {"log": "segment", "index": "index", "torn": "set-aside bytes"}
 _PREVIEW_SIZE = 60
 _BLOCK_SIZE = 1 << 20
 

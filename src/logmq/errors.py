@@ -165,7 +165,7 @@ class ValuesOnly(RequestError):
     def __init__(self, topic: str, given: str, field: str) -> None:
         super().__init__(
             f"topic {topic} is plain: a plain topic, as the text protocol makes them, stores values only, no {given};"
-            " send without, or to a topic of the format batch"
+            " leave that out, or use a topic with format=batch"
         )
         self.field = field
 
@@ -263,7 +263,7 @@ class UnknownRule(RequestError):
     """There is no such access rule."""
 
     def __init__(self, rule: str) -> None:
-        super().__init__(f"there is no rule {rule!r}; logmq acl list shows those that there are")
+        super().__init__(f"there is no rule {rule!r}; logmq acl list shows the existing ones")
         self.rule = rule
 
 
@@ -271,7 +271,7 @@ class TooManyRules(RequestError):
     """There are as many access rules as allowed."""
 
     def __init__(self, limit: int) -> None:
-        super().__init__(f"there may be {limit} access rules; use prefixes or User:* to replace many of them")
+        super().__init__(f"there can be at most {limit} access rules; use prefixes or User:* to replace many of them")
         self.limit = limit
 
 
@@ -279,7 +279,7 @@ class NotAuthenticated(RequestError):
     """The client must log in first."""
 
     def __init__(self, how: str) -> None:
-        super().__init__(f"say who you are first: {how}")
+        super().__init__(f"log in first: {how}")
 
 
 class AuthenticationFailed(RequestError):
@@ -315,7 +315,7 @@ class UserExists(RequestError):
     """There already is a user of this name."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"user {name!r} exists already; another password: logmq user rotate")
+        super().__init__(f"user {name!r} exists already; to change its password: logmq user rotate")
         self.name = name
 
 
@@ -323,7 +323,7 @@ class TooManyUsers(RequestError):
     """There are as many users as allowed."""
 
     def __init__(self, limit: int) -> None:
-        super().__init__(f"there are {limit} users, and there may be no more: delete some")
+        super().__init__(f"there are {limit} users, which is the limit: delete some")
 
 
 class InvalidTokenName(RequestError):
@@ -354,7 +354,7 @@ class TooManyTokens(RequestError):
     """The user has as many tokens as allowed."""
 
     def __init__(self, user: str, limit: int) -> None:
-        super().__init__(f"user {user!r} has {limit} tokens, and may have no more: revoke some")
+        super().__init__(f"user {user!r} has {limit} tokens, which is the limit: revoke some")
 
 
 class UnknownTransaction(RequestError):

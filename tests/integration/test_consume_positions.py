@@ -73,4 +73,4 @@ def test_messages_of_plain_topics(logmq_broker: Broker, capfdbinary: pytest.Capt
 def test_no_position(text: str, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """The message shows what is allowed."""
     assert logmq("consume", "t", "--from", text) == 2
-    assert b"is no position" in capfdbinary.readouterr().err.replace(b"\n", b" ")
+    assert b"is not a position" in capfdbinary.readouterr().err.replace(b"\n", b" ")

@@ -116,7 +116,7 @@ def test_a_refused_line_is_named(run: Run, http: httpx.Client) -> None:
     assert message.startswith("logmq: line 3 was refused: headers: ")
     assert "no line is stored" in message
     message = run("produce", "refusing", "--format", "json", stdin=b'{"value": 1, "partition": 7}\n', code=1).decode()
-    assert "choose among those there are with --spread" in message
+    assert "choose among the existing ones with --spread" in message
 
 
 def test_json_can_be_followed_and_committed(run: Run, http: httpx.Client) -> None:

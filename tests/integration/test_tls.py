@@ -277,7 +277,7 @@ def test_clients_with_a_certificate(mutual: BrokerProcess, authority: Authority)
     alice = authority.sign("alice", organization="Example")
     assert round_trip(kafka(mutual, authority, alice), "mutual") == b"hello"
     assert exchange(mutual.port, b"PING\nQUIT\n", trusting(authority, alice)) == b"PONG\nBYE\n"
-    mutual.output.wait_for(r"a client has come with TLS.*CN=alice,O=Example")
+    mutual.output.wait_for(r"a client has connected with TLS.*CN=alice,O=Example")
     own = f"cert={alice.certificate}&key={alice.key}"
     with Client(f"logmqs://localhost:{mutual.port}?ca={authority.file}&{own}") as client:
         client.ping()
@@ -321,7 +321,7 @@ def test_a_renewal(tmp_path: Path, authority: Authority) -> None:
     """On SIGHUP, and by itself within seconds; who is connected stays so, and bad files are survived and told."""
     pair = authority.sign("first", left=5 * DAY)
     with BrokerProcess(tmp_path / "data", *flags(pair)) as broker:
-        broker.output.wait_for(r"the certificate of TLS expires soon")
+        broker.output.wait_for(r"the TLS certificate expires soon")
         with (
             socket.create_connection(("127.0.0.1", broker.port), timeout=20) as plain,
             trusting(authority).wrap_socket(plain, server_hostname="localhost") as early,
@@ -330,16 +330,16 @@ def test_a_renewal(tmp_path: Path, authority: Authority) -> None:
             second = authority.sign("second")
             second.certificate.replace(pair.certificate)
             broker.signal(signal.SIGHUP)
-            broker.output.wait_for(r"what was read before stays.*not the key of the certificate")
+            broker.output.wait_for(r"the previous ones stay in use.*not the key of the certificate")
             assert common_name(broker.port, authority) == "first"
             second.key.replace(pair.key)
             broker.signal(signal.SIGHUP)
-            broker.output.wait_for(r"read the files of TLS again")
+            broker.output.wait_for(r"reloaded the TLS files")
             assert common_name(broker.port, authority) == "second"
             third = authority.sign("third")
             third.key.replace(pair.key)
             third.certificate.replace(pair.certificate)
-            broker.output.wait_for(r"(?s)(read the files of TLS again.*){2}")
+            broker.output.wait_for(r"(?s)(reloaded the TLS files.*){2}")
             assert common_name(broker.port, authority) == "third"
             early.sendall(b"PING\n")
             assert early.recv(100) == b"PONG\n"

@@ -45,7 +45,7 @@ export function formOf(record: StreamRecord | null): MessageForm {
 export function problemOf(form: MessageForm): FormProblem | null {
   if (form.encoding === "json" && !isJson(form.value)) return { field: "value", reason: jsonProblem(form.value) };
   if (form.encoding === "base64" && !isBase64(form.value)) {
-    return { field: "value", reason: "This is no base64: groups of four of A-Z, a-z, 0-9, + and /, padded with =." };
+    return { field: "value", reason: "This is not base64: groups of four of A-Z, a-z, 0-9, + and /, padded with =." };
   }
   if (form.headers.some((header) => header.name === "")) return { field: "headers", reason: "Each header has a name." };
   if (!(Number.isInteger(form.repeat) && form.repeat >= 1 && form.repeat <= REPEAT_MAX)) {
@@ -61,7 +61,7 @@ function jsonProblem(text: string): string {
     JSON.parse(text);
     return "";
   } catch (error) {
-    return `This is no JSON: ${(error as Error).message}.`;
+    return `This is not JSON: ${(error as Error).message}.`;
   }
 }
 

@@ -206,7 +206,7 @@ test("a message is produced with key, headers and JSON, repeated, and sent again
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("radio", { name: "JSON" }).check();
   await dialog.getByLabel("Value", { exact: true }).fill('{"id": 1,}');
-  await dialog.getByText("This is no JSON").waitFor();
+  await dialog.getByText("This is not JSON").waitFor();
   expect(await dialog.getByRole("button", { name: "Send" }).isDisabled()).toBe(true);
   await dialog.getByLabel("Value", { exact: true }).fill('{"id": 98765432109876543210}');
   await dialog.getByLabel("Key").fill("customer-1");

@@ -111,7 +111,7 @@ test("an event without data sets the place from which a stream continues", () =>
 
 test("a form says what is wrong with it before it is sent", () => {
   const form = { ...formOf(null), encoding: "json" as const };
-  expect(problemOf({ ...form, value: '{"a": 1,}' })?.reason).toMatch(/^This is no JSON: /);
+  expect(problemOf({ ...form, value: '{"a": 1,}' })?.reason).toMatch(/^This is not JSON: /);
   expect(problemOf({ ...form, value: '{"a": 1}' })).toBeNull();
   expect(problemOf({ ...form, encoding: "base64", value: "?" })?.field).toBe("value");
   expect(problemOf({ ...form, value: "1", headers: [{ name: "", value: "x" }] })?.field).toBe("headers");

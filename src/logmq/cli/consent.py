@@ -15,7 +15,7 @@ def ask_to_delete(what: str) -> None:
     Raises: click.UsageError: nobody is at the terminal. SystemExit: the answer is no.
     """
     if not sys.stdin.isatty():
-        raise click.UsageError("deleting asks first, and nobody is at the terminal: give --yes")
+        raise click.UsageError("deleting needs a confirmation, and there is no terminal to ask on: pass --yes")
     if not click.confirm(f"Delete {what}, for good?", err=True):
         click.echo("nothing was deleted", err=True)
         raise SystemExit(ExitCode.REFUSED)

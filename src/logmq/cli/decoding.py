@@ -119,7 +119,7 @@ def _decoding_here(schema: str | None, registry: str | None) -> Decoding:
     try:
         address = None if registry is None else SITE.parse(registry)
     except ValueError:
-        raise click.UsageError(f"{registry!r} is no registry: use {SITE.allowed}") from None
+        raise click.UsageError(f"{registry!r} is not a registry: use {SITE.allowed}") from None
     if "@" in (address or ""):
         raise click.UsageError(
             "everybody on this machine can see a password on a command line: set schema_registry at the broker, and"

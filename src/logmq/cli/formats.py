@@ -30,7 +30,7 @@ def rendering_of(form: str | None, key_separator: str | None, topic: str) -> Ren
     if "%" in form:
         return parse_pattern(form, topic, visible if on_terminal else bytes)
     raise click.UsageError(
-        rf"{form!r} is no format: use raw, text, json, csv, or a pattern with tokens such as '%k %v\n'"
+        rf"{form!r} is not a format: use raw, text, json, csv, or a pattern with tokens such as '%k %v\n'"
     )
 
 

@@ -21,7 +21,7 @@ def grep(pattern: str, *, ignore_case: bool) -> Stage:
     try:
         search = re.compile(pattern, re.MULTILINE | (re.IGNORECASE if ignore_case else 0)).search
     except re.error as error:
-        raise click.UsageError(f"{pattern!r} is no regular expression: {error}") from None
+        raise click.UsageError(f"{pattern!r} is not a regular expression: {error}") from None
     return lambda messages: [message for message in messages if search(_value_of(message))]
 
 

@@ -23,7 +23,7 @@ class Position(click.ParamType[str, str]):
             with suppress(ValueError, OverflowError, OSError):  # years that the system does not know
                 return f"@{max(0, int(time_of(value).timestamp() * 1000))}"
         raise click.BadParameter(
-            f"{value!r} is no position: use an offset, earliest, latest, -10 for the last ten messages,"
+            f"{value!r} is not a position: use an offset, earliest, latest, -10 for the last ten messages,"
             " 15m for the last 15 minutes, or a time such as 2026-01-31T08:00"
         )
 

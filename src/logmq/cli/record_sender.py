@@ -73,7 +73,7 @@ class RecordSender:
             number, field = (first, "") if at_fault is None else (lines[int(at_fault[1])][0], at_fault[2])
             reason = f"{field}: {error}" if field else str(error)
             if error.code == "UNKNOWN_PARTITION" and self._recipe.partition is None:
-                reason += "; add partitions, or choose among those there are with --spread"
+                reason += "; add partitions, or choose among the existing ones with --spread"
             raise _refused(number, first, reason) from None
 
     def _new_maker(self) -> RecordMaker:

@@ -179,4 +179,4 @@ class Messages:
 
 def unexpected(reply: Reply) -> ProtocolViolation:
     """The error for a reply that does not answer its request."""
-    return ProtocolViolation(f"{type(reply).__name__} is no answer to this request")
+    return ProtocolViolation(f"{type(reply).__name__} is not an answer to this request")

@@ -73,7 +73,7 @@ class NoListing(ClientError):
     """The port takes no HTTP; the text protocol has names alone."""
 
     def __init__(self) -> None:
-        super().__init__("this port takes no HTTP, over which the broker tells sizes, rates and lag")
+        super().__init__("this port does not serve HTTP, which is needed for sizes, rates and lag")
 
 
 async def _pages(link: HttpLink, path: str, query: dict[str, str]) -> AsyncIterator[_Page]:

@@ -49,7 +49,7 @@ def _words(error: OSError, wanted: str) -> str:
 def explain(error: ssl.SSLError) -> str:
     """Why a connection failed, and what to do."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        advice = "" if "mismatch" in error.verify_message else "; name who vouches for it by ?ca=FILE"
+        advice = "" if "mismatch" in error.verify_message else "; name its authority with ?ca=FILE"
         return f"its certificate is not accepted: {error.verify_message}{advice}"
     reason = (error.reason or str(error)).lower().replace("_", " ")
-    return f"no TLS connection came about ({reason}); does the broker have a certificate, and accept yours?"
+    return f"the TLS handshake failed ({reason}); does the broker have a certificate, and accept yours?"

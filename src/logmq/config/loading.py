@@ -114,7 +114,7 @@ def _read_file(file: Path) -> dict[str, Any]:
     for key, value in table.items():
         source = f"configuration file {file}, key {key}"
         if isinstance(value, dict):
-            raise InvalidConfig(f"{source}: settings stand at the top level, without [{key}]")
+            raise InvalidConfig(f"{source}: settings belong at the top level, without [{key}]")
         if key not in SETTINGS:
             raise InvalidConfig(f"{source}: no such setting{_suggest(key, SETTINGS)}")
         values[key] = _parse(SETTINGS[key], _text(SETTINGS[key], value), source)

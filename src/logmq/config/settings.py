@@ -70,7 +70,7 @@ class Config(Struct, frozen=True):
     metrics_public: bool = _setting(False, kinds.TRUTH, "whether /metrics needs no login, if others do")
     data_dir: Path = _setting(Path("data"), kinds.DIRECTORY, "directory that holds everything; one process at a time")
     cluster: str | None = _setting(
-        None, kinds.ADDRESS, "etcd of a cluster, such as etcd://host:2379/name; with it nothing lies in data_dir"
+        None, kinds.ADDRESS, "etcd of a cluster, such as etcd://host:2379/name; with it, data_dir is not used"
     )
     objects: str | None = _setting(
         None, kinds.ADDRESS, "object store of a cluster, such as s3://bucket/path or file:///shared"
@@ -80,8 +80,8 @@ class Config(Struct, frozen=True):
     retention_bytes: int | None = _setting(
         None, kinds.RETENTION_SIZE, "size of a partition above which its oldest segments are deleted"
     )
-    segment_size_bytes: int = _setting(GIB, kinds.SEGMENT_SIZE, "size at which a log goes on in a new segment")
-    segment_ms: int = _setting(7 * DAY, kinds.SEGMENT_TIME, "age at which a log goes on in a new segment")
+    segment_size_bytes: int = _setting(GIB, kinds.SEGMENT_SIZE, "size at which a log starts a new segment")
+    segment_ms: int = _setting(7 * DAY, kinds.SEGMENT_TIME, "age at which a log starts a new segment")
     message_size_max_bytes: int = _setting(MIB, kinds.MESSAGE_SIZE, "largest message a topic takes")
     message_timestamp_type: str = _setting(
         "CreateTime",
@@ -151,7 +151,7 @@ class Config(Struct, frozen=True):
         256 * MIB, kinds.size(2 * MIB), "bytes of all Kafka requests that are being received; beyond it reading pauses"
     )
     http_body_size_max_bytes: int = _setting(
-        16 * MIB, kinds.size(KIB), "largest body of an HTTP request; lines of JSON may go on without end"
+        16 * MIB, kinds.size(KIB), "largest body of an HTTP request; lines of JSON have no limit"
     )
     http_allowed_hosts: tuple[str, ...] = _setting(
         (), kinds.HOSTS, "names that browsers may reach the broker by, beside addresses and names without a dot"
@@ -201,7 +201,7 @@ class Config(Struct, frozen=True):
         MINUTE, kinds.duration(SECOND), "time between checkpoints, which bound how much recovery reads"
     )
     retention_check_interval_ms: int = _setting(
-        30 * SECOND, kinds.duration(100), "time between two looks for segments past their retention"
+        30 * SECOND, kinds.duration(100), "time between checks for segments past their retention"
     )
     producer_id_expiration_ms: int = _setting(
         DAY, kinds.duration(MINUTE), "silence after which a partition forgets an idempotent producer"
@@ -212,7 +212,7 @@ class Config(Struct, frozen=True):
         "least time between two objects that a cluster's broker writes; appends are collected meanwhile",
     )
     cluster_lease_ms: int = _setting(
-        6 * SECOND, kinds.duration(3 * SECOND), "silence after which a cluster takes a broker for dead"
+        6 * SECOND, kinds.duration(3 * SECOND), "silence after which a cluster considers a broker dead"
     )
     audit_log: Path | None = _setting(
         None, kinds.FILE, "file for the audit log; none: its lines are among the other log lines"

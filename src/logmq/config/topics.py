@@ -42,7 +42,7 @@ TOPIC_SETTINGS: Mapping[str, TopicSetting] = {
             "segment.bytes",
             "segment_size_bytes",
             kinds.SEGMENT_SIZE,
-            "size at which a log goes on in a new segment",
+            "size at which a log starts a new segment",
         ),
         TopicSetting(
             "max.message.bytes", "message_size_max_bytes", kinds.MESSAGE_SIZE, "largest message the topic takes"
@@ -71,7 +71,7 @@ TOPIC_SETTINGS: Mapping[str, TopicSetting] = {
             kinds.CLEANUP_POLICY,
             "what happens to old records: they are deleted, or all but the last one of each key (compact), or both",
         ),
-        TopicSetting("segment.ms", "segment_ms", kinds.SEGMENT_TIME, "age at which a log goes on in a new segment"),
+        TopicSetting("segment.ms", "segment_ms", kinds.SEGMENT_TIME, "age at which a log starts a new segment"),
         TopicSetting(
             "delete.retention.ms",
             "delete_retention_ms",

@@ -69,7 +69,7 @@ class CheckedJson(JsonSchema):
                 pattern_options=jsonschema_rs.RegexOptions(),  # the engine whose time does not explode
             )
         except ValueError as error:
-            raise Undecodable(next(iter(reasons), f"it is no JSON Schema: {_first_line(error)}")) from None
+            raise Undecodable(next(iter(reasons), f"it is not a JSON Schema: {_first_line(error)}")) from None
 
     def decode(self, data: bytes, room: Room) -> Any:
         """The value. Raises: Undecodable."""

@@ -71,7 +71,7 @@ async def call_on(
         node_id, nonce, proof = _ANSWER.unpack(await reader.readexactly(_ANSWER.size))
         said = (hello, node_id, nonce, certificate)
         if not hmac.compare_digest(proof, _proof(identity.secret, _ANSWERER, *said)):
-            raise BadPeer("it does not belong to this cluster, or another one stands in between")
+            raise BadPeer("it does not belong to this cluster, or something intercepts the connection")
         if node_id != wanted_id:
             raise BadPeer(f"broker {node_id} is there by now, not {wanted_id}")
         writer.write(_proof(identity.secret, _CALLER, *said))
@@ -83,7 +83,7 @@ async def _check_status(reader: asyncio.StreamReader) -> None:
     if status == _GO_ON:
         return
     if status != _REFUSED:
-        raise BadPeer("something else than a broker answers there")
+        raise BadPeer("something other than a broker answers there")
     size = int.from_bytes(await reader.readexactly(2), "big")
     raise BadPeer((await reader.readexactly(size)).decode("utf-8", "replace"))
 
@@ -99,7 +99,7 @@ async def answer_call(
         hello = await reader.readexactly(_HELLO.size)
         magic, version, caller_id, wanted_id, _ = _HELLO.unpack(hello)
         if magic != MAGIC:
-            _refuse(writer, "this is not how a broker begins")
+            _refuse(writer, "this is not a broker's handshake")
         if version != VERSION:
             _refuse(writer, f"this broker speaks version {VERSION} to others, not {version}: run one version of LogMQ")
         if wanted_id != identity.node_id:

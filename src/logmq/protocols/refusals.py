@@ -8,7 +8,7 @@ from http import HTTPStatus
 TLS_ALERT = bytes.fromhex("15 0303 0002 02 28")
 """A TLS record with an alert of two bytes: fatal, handshake_failure (RFC 8446, section 6)."""
 
-_TLS_REQUIRED = "this port takes clients with TLS alone"
+_TLS_REQUIRED = "this port requires TLS"
 
 
 def http_not_spoken(words: str, *, with_body: bool) -> bytes:

@@ -121,7 +121,7 @@ class Rule(Struct, frozen=True):
             allowed = ", ".join(["all", *sorted(word_of(each) for each in OPERATIONS[self.type])])
             raise InvalidRule(f"{word_of(self.operation)} means nothing for a {word_of(self.type)}: use {allowed}")
         if self.host != WILDCARD and not _is_address(self.host):
-            raise InvalidRule(f"{shown(self.host)} is no address of a host: use one such as 10.0.0.7, or * for all")
+            raise InvalidRule(f"{shown(self.host)} is not a host address: use one such as 10.0.0.7, or * for all")
         force_setattr(self, "host", plain_address(self.host))  # 2001:DB8::7 would never match
         words = (word_of(self.permission), _quoted(str(self.principal)), word_of(self.operation), self.resource)
         force_setattr(self, "text", f"{' '.join(words)} {self.host}")
@@ -151,8 +151,8 @@ def parse_rule(text: str) -> Rule:
     words = text.split()
     if len(words) not in {4, 5}:
         raise InvalidRule(
-            f"{shown(text)} is no rule: write it like `allow User:alice read topic:orders`,"
-            " perhaps with the address of a host behind it"
+            f"{shown(text)} is not a rule: write it like `allow User:alice read topic:orders`,"
+            " optionally followed by a host address"
         )
     resource_type, name, pattern = parse_resource(words[3])
     return Rule(
@@ -202,7 +202,7 @@ def parse_pattern(word: str) -> Pattern:
 def check_kind(principal: str) -> None:
     """Check that a principal in Kafka's notation is a user. Raises: InvalidRule."""
     if not principal.startswith("User:"):
-        raise InvalidRule(f"{shown(principal)} is no user: principals are written User:NAME")
+        raise InvalidRule(f"{shown(principal)} is not a user: principals are written User:NAME")
 
 
 def _member(kind: type[M], word: str, mistake: str) -> M:
@@ -217,9 +217,9 @@ def _member(kind: type[M], word: str, mistake: str) -> M:
 def _check_principal(principal: Principal) -> None:
     name = principal.name
     if not name or len(name) > ACL_NAME_SIZE_MAX or not name.isprintable():
-        raise InvalidRule(f"{shown(name)} is no user: use 1 to {ACL_NAME_SIZE_MAX} printable characters")
+        raise InvalidRule(f"{shown(name)} is not a user: use 1 to {ACL_NAME_SIZE_MAX} printable characters")
     if WILDCARD in name and principal != EVERYONE:
-        raise InvalidRule(f"{shown(name)} is no user: a star stands alone, for all users")
+        raise InvalidRule(f"{shown(name)} is not a user: a star stands alone, for all users")
 
 
 def _check_name(resource_type: ResourceType, name: str, pattern: Pattern) -> None:
@@ -234,7 +234,7 @@ def _check_name(resource_type: ResourceType, name: str, pattern: Pattern) -> Non
             " are a prefixed pattern without one"
         )
     elif resource_type is ResourceType.TOPIC and name != WILDCARD and not _may_be_topic_name(name, pattern):
-        raise InvalidRule(f"{shown(name)} cannot be a topic's: names are letters, digits, dots, underscores, hyphens")
+        raise InvalidRule(f"{shown(name)} is not a topic name: names are letters, digits, dots, underscores, hyphens")
 
 
 def _may_be_topic_name(name: str, pattern: Pattern) -> bool:

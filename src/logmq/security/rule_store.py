@@ -67,7 +67,7 @@ class RuleStore:
             try:
                 kept = set(map(parse_rule, await self._meta.entries(KIND)))
             except InvalidRule as error:
-                raise StartupError(f"a rule of access cannot be read: {error}; use the LogMQ that wrote it") from None
+                raise StartupError(f"an access rule cannot be read: {error}; use the LogMQ that wrote it") from None
             here = set(self._rules)
             if kept != here:
                 self._apply(kept - here, here - kept)

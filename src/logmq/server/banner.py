@@ -39,7 +39,7 @@ def banner_lines(
 def tls_facts(tls: Tls | None) -> Iterator[tuple[str, str]]:
     """What the banner says about TLS, if it is enabled."""
     if tls is not None:
-        words = "every client must come with it" if tls.required else "clients may come with it"
+        words = "every client must use it" if tls.required else "clients may use it"
         yield "tls", f"{words}; the certificate is valid until {tls.expires:%Y-%m-%d}"
 
 

@@ -71,7 +71,7 @@ async def open_engine(
 
     def on_lost(error: BaseException) -> None:
         _log.critical(
-            "this broker was taken for dead, stopping: restart it, and it will get lanes again",
+            "this broker was declared dead, stopping: restart it, and it will get lanes again",
             extra={"reason": str(error)},
         )
         fail(error, EXIT_TAKEN_OVER)

@@ -85,7 +85,7 @@ class Handshakes:
             peer = client_name(transport.get_extra_info("peername"))
             cipher, version, _ = transport.get_extra_info("cipher") or ("", "", 0)
             facts = {"peer": peer, "version": version, "cipher": cipher, "principal": principal_of(transport)}
-            _log.debug("a client has come with TLS", extra=facts)
+            _log.debug("a client has connected with TLS", extra=facts)
 
 
 async def peek(loop: asyncio.AbstractEventLoop, accepted: socket.socket, timeout_s: float | None) -> bytes:

@@ -140,10 +140,10 @@ class Tls:
         try:
             loaded = *self._files.load(), self._files.certificate_der()
         except StartupError as error:
-            _log.error("the files of TLS cannot be used, so what was read before stays", extra={"reason": str(error)})
+            _log.error("the TLS files cannot be used, so the previous ones stay in use", extra={"reason": str(error)})
             return
         self.context, self.expiry_s, self.certificate = loaded
-        _log.info("read the files of TLS again", extra={"expires": self.expires.isoformat()})
+        _log.info("reloaded the TLS files", extra={"expires": self.expires.isoformat()})
         self._note_expiry()
 
     def client_context(self) -> ssl.SSLContext:
@@ -166,7 +166,7 @@ class Tls:
         left_s = self.expiry_s - self._now_s()
         if left_s < TLS_EXPIRY_WARNING_S:
             words = "expires soon" if left_s > 0 else "HAS EXPIRED: clients that check will not connect"
-            _log.warning(f"the certificate of TLS {words}", extra={"expires": self.expires.isoformat()})
+            _log.warning(f"the TLS certificate {words}", extra={"expires": self.expires.isoformat()})
 
 
 def open_tls(config: Config) -> Tls | None:

@@ -142,7 +142,7 @@ def test_objects_of_a_newer_version(brokers: Brokers, tmp_path: Path) -> None:
     mark.write_text(json.dumps(json.loads(good) | {"format": 99}))
     assert f"the objects are of format 99, this LogMQ knows {FORMAT}: run the newer LogMQ" in refusal(brokers.start())
     mark.write_text("something else")
-    assert "the object 'cluster' is none of LogMQ's: choose another path" in refusal(brokers.start())
+    assert "the object 'cluster' was not written by LogMQ: choose another path" in refusal(brokers.start())
     mark.write_text(good)
     brokers.start().await_ready()
 

@@ -84,7 +84,7 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
         time.sleep(0.3)
     left = tmp_path / "objects" / "wal" / "000000000000-dead" / "000000000001"
     printed = ""
-    while "1 objects that nothing names, deleted" not in printed:
+    while "1 unreferenced objects, deleted" not in printed:
         assert time.monotonic() < deadline, "the brokers collect as well, but only until nothing changes any more"
         with suppress(FileNotFoundError):  # they remove the directory with its last object
             left.parent.mkdir(parents=True, exist_ok=True)

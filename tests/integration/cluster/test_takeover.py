@@ -58,7 +58,7 @@ def test_a_frozen_leader_finds_that_it_is_none_any_more(brokers: Brokers) -> Non
             assert first.wait() == EXIT_TAKEN_OVER
         writer.await_count(10)
     writer.audit(second)
-    assert "taken for dead" in first.output.text
+    assert "declared dead" in first.output.text
 
 
 def test_a_stopped_leader_hands_over_at_once(etcd: Etcd, tmp_path: Path) -> None:

@@ -78,7 +78,7 @@ def test_a_group_with_members_shows_who_reads_what(broker: ScriptedBroker, capsy
 
 
 def test_a_group_is_moved_to_a_number_or_an_end(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """earliest and latest are looked up first; anything else is no offset, and nothing is sent."""
+    """earliest and latest are looked up first; anything else is not an offset, and nothing is sent."""
     broker.topics, broker.ends = {b"orders": [b"one"]}, {b"orders": 7}
     assert logmq("group", "seek", "billing", "orders", "5") == 0
     assert logmq("group", "seek", "billing", "orders", "latest") == 0

@@ -83,7 +83,7 @@ def test_damage_is_shown(tmp_path: Path, capsys: Capture) -> None:
         (0, "a"),
         (1, "(wrong checksum)"),
         (2, "a"),
-        (f"at position {3 * len(good)}", "(30 bytes that are no whole batch)"),
+        (f"at position {3 * len(good)}", "(30 bytes that are not a whole batch)"),
     ]
 
 

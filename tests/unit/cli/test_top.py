@@ -91,7 +91,7 @@ def test_without_a_terminal_it_prints_once(
 def test_a_port_for_text_alone(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
     """The message says what is missing."""
     assert logmq("top", "--server", broker.address) == 1
-    assert capsys.readouterr().err.startswith("logmq: this port takes no HTTP")
+    assert capsys.readouterr().err.startswith("logmq: this port does not serve HTTP")
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo terminals")

@@ -219,7 +219,7 @@ def test_an_unknown_key_is_an_error_with_a_suggestion(tmp_path: Path) -> None:
     [
         (b"port = ", "not a TOML file: "),
         (b"\xff", "not a TOML file: "),
-        (b"[server]\nport = 1", "key server: settings stand at the top level, without [server]"),
+        (b"[server]\nport = 1", "key server: settings belong at the top level, without [server]"),
     ],
 )
 def test_a_file_that_cannot_be_understood_is_an_error(tmp_path: Path, content: bytes, message: str) -> None:

@@ -304,7 +304,7 @@ async def test_a_json_schema_checks(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        ('{"type": "nonsense"}', "it is no JSON Schema"),
+        ('{"type": "nonsense"}', "it is not a JSON Schema"),
         ('{"$ref": "https://example.com/other.json"}', "cannot be read"),
         ('{"items": {"$ref": "none.json"}}', "cannot be read"),
         ("{", "not JSON"),

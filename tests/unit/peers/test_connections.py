@@ -210,7 +210,7 @@ async def test_a_caller_without_the_secret_is_refused(planted: str) -> None:
             status = await reader.readexactly(1)
         assert status == b"\1"
         words = (await reader.read())[2:].decode()
-        wanted = {"another version": "speaks version 1 to others, not 7", "no magic": "not how a broker begins"}
+        wanted = {"another version": "speaks version 1 to others, not 7", "no magic": "not a broker's handshake"}
         assert wanted.get(planted, "of another cluster") in words
         writer.close()
 

@@ -226,7 +226,7 @@ async def test_text_is_told_that_tls_is_required() -> None:
     """With an ERR line, whatever the command, which is not executed."""
     port = Port(requires_tls=True)
     port.detector.data_received(b"PRODUCE t x\n")
-    assert port.transport.written.startswith(b"ERR TLS_REQUIRED this port takes clients with TLS alone: ")
+    assert port.transport.written.startswith(b"ERR TLS_REQUIRED this port requires TLS: ")
     assert port.transport.written.endswith(b"\n") and port.transport.closed and not port.made
 
 

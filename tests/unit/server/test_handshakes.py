@@ -257,7 +257,7 @@ def test_the_principal_of_a_client_with_a_certificate(
         plain_writer.close()
 
     run(test)
-    (record,) = [record for record in caplog.records if record.message == "a client has come with TLS"]
+    (record,) = [record for record in caplog.records if record.message == "a client has connected with TLS"]
     assert record.__dict__["principal"] == r"CN=alice\, of sales,O=Example"
     assert record.__dict__["version"] == "TLSv1.3"
 

@@ -56,7 +56,7 @@ def test_a_new_certificate_is_seen(authority: Authority, caplog: pytest.LogCaptu
     tls.look()
     assert shown(tls, authority) == "second"
     assert tls.metrics.certificate_expiry_s == tls.expires.timestamp()
-    assert [record.message for record in caplog.records] == ["read the files of TLS again"]
+    assert [record.message for record in caplog.records] == ["reloaded the TLS files"]
 
 
 def test_a_bad_file_changes_nothing(authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
@@ -68,7 +68,7 @@ def test_a_bad_file_changes_nothing(authority: Authority, caplog: pytest.LogCapt
     tls.look()
     tls.look()
     (record,) = caplog.records
-    assert record.levelno == logging.ERROR and "what was read before stays" in record.message
+    assert record.levelno == logging.ERROR and "the previous ones stay in use" in record.message
     assert "this is not the key of the certificate" in record.__dict__["reason"]
     assert shown(tls, authority) == "first"
     for broken in ("", "not a certificate", good[0][:200], None):

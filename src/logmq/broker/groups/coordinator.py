@@ -244,7 +244,7 @@ class GroupCoordinator:
         if classic.state is not GroupState.STABLE:
             return ConsumerAnswer(Refusal.NOT_YET, "the group has members of the classic protocol, and rebalances")
         if not self.consumer_groups.adopt(classic):
-            return ConsumerAnswer(Refusal.GROUP_UNKNOWN, "the group has members that are no consumers")
+            return ConsumerAnswer(Refusal.GROUP_UNKNOWN, "the group has members that are not consumers")
         self._drop(classic.name)
         return None
 

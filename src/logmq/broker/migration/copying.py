@@ -47,7 +47,7 @@ class Copy:
             if piece.first_offset != offset:
                 raise MigrationRefused(
                     f"{self._partition} goes on at {piece.first_offset} where its copy ends at {offset}: the source has"
-                    " changed; empty the target and begin anew"
+                    " changed; empty the target and start over"
                 )
             if isinstance(piece, Lost):
                 self._advance(await self._window.drain())

@@ -77,7 +77,7 @@ class Migration:
         """
         topics = await self._source.topics()
         if len(topics) != len(await self._source.meta.topics()):
-            raise MigrationRefused("a migration into the source was interrupted: carry that one through first")
+            raise MigrationRefused("a migration into the source was interrupted: finish that one first")
         await self._await_lead(self._source.store, topics)
         await self._await_lead(self._target.store, await self._target.meta.topics())
         source_id = await self._source.meta.cluster_id()
@@ -125,7 +125,7 @@ class Migration:
         known = {topic.name: topic for topic in topics}
         for name, topic in held.items():
             if name not in known or known[name].log_ids != topic.log_ids:
-                raise MigrationRefused(f"topic {name!r} of the source has changed since the interruption: begin anew")
+                raise MigrationRefused(f"topic {name!r} of the source has changed since the interruption: start over")
         return True
 
     async def _clear(self) -> None:
@@ -190,7 +190,7 @@ class Migration:
         before, after = source.bounds(partition), target.bounds(partition)
         starts_alike = after.log_start_offset >= before.log_start_offset  # a half-trimmed frame is not copied
         if wanted != found or not starts_alike or before.high_watermark != after.high_watermark:
-            raise MigrationRefused(f"{partition} is not the same on both sides: empty the target and begin anew")
+            raise MigrationRefused(f"{partition} is not the same on both sides: empty the target and start over")
         remembered = seen.of(await source.producers(partition))
         if remembered:
             await target.remember(partition, remembered)

@@ -101,7 +101,7 @@ def _all_keyed(data: Octets, found: _Found) -> bool:
 def _producer(data: Octets, found: _Found) -> ProducerBatch | None:
     first = found[0][1]
     if len(found) > 1 and any(header.producer_id >= 0 for _, header in found):
-        raise InvalidBatch("an idempotent producer sends one batch a partition and request")
+        raise InvalidBatch("an idempotent producer sends one batch per partition in a request")
     return None if first.producer_id < 0 else ProducerBatch.of(first, data, found[0][0])
 
 

@@ -24,14 +24,14 @@ class DeletedStream(StreamRefusal):
     """The stream was deleted, but still has forks."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"the stream {name!r} was deleted; forks of it are still there")
+        super().__init__(f"the stream {name!r} was deleted; only its forks remain")
 
 
 class StreamExists(StreamRefusal):
     """The name is already taken, by a different stream or a topic that cannot become one."""
 
     def __init__(self, name: str, what: str) -> None:
-        super().__init__(f"{name!r} is there already, {what}")
+        super().__init__(f"{name!r} exists already, {what}")
 
 
 class TooManyStreams(StreamRefusal):
@@ -71,7 +71,7 @@ class TypeMissing(StreamRefusal):
     """The type of the body is unknown."""
 
     def __init__(self) -> None:
-        super().__init__("the request does not say what it appends")
+        super().__init__("the request has no content type")
 
 
 class OtherType(StreamRefusal):
@@ -85,7 +85,7 @@ class SequenceRegression(StreamRefusal):
     """The writer's sequence number is not beyond the last one."""
 
     def __init__(self, last: str) -> None:
-        super().__init__(f"the writer's last sequence number was {last!r}; the next is greater")
+        super().__init__(f"the writer's last sequence number was {last!r}; the next must be greater")
 
 
 class NotFromZero(StreamRefusal):

@@ -41,7 +41,7 @@ async def end_hanging(store: LogStore, groups: Groups, transactions: Transaction
                 await groups.end_transaction(0, producer_id, 0, commit=commit)
             else:
                 await _end(store, place, producer_id, clock.now_ms(), commit=commit)
-            _log.warning("a transaction has ended again, as damage had taken its marker", extra=where)
+            _log.warning("a transaction's marker was lost to damage, and has been written again", extra=where)
         except LogMQError as error:
             _log.warning("readers wait for a transaction that is over", extra={**where, "reason": str(error)})
 

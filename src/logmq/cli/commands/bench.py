@@ -184,7 +184,7 @@ def mixed(
     `deliver` shows what followers received, and how long after sending.
     """
     if size < STAMP_SIZE:
-        raise click.UsageError(f"a message begins with when it was sent and so has {STAMP_SIZE} bytes at least")
+        raise click.UsageError(f"a message begins with its sending time, so it needs {STAMP_SIZE} bytes at least")
     name, index = topic.partition
     with Client(server) as client:
         client.produce(name, b"0" * size, partition=index)  # so that the followers find it

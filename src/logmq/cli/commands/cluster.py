@@ -45,7 +45,7 @@ def cluster() -> None:
 
 @cluster.command()
 @click.argument(
-    "directory", type=PATH, default=_DIRECTORY, help=f"Where etcd and objects lie.  [default: {_DIRECTORY}]"
+    "directory", type=PATH, default=_DIRECTORY, help=f"Where etcd and the objects are stored.  [default: {_DIRECTORY}]"
 )
 @click.option("--port", default=8080, help="The first broker's; the others take the next.")
 def dev(directory: Path, port: int) -> None:
@@ -251,7 +251,7 @@ def gc(cluster: str, objects: str, dry_run: bool, output: OutputFormat) -> None:
         return
     for name in found:
         click.echo(name)
-    click.echo(f"{len(found)} objects that nothing names{'' if dry_run else ', deleted'}", err=True)
+    click.echo(f"{len(found)} unreferenced objects{'' if dry_run else ', deleted'}", err=True)
 
 
 @cluster.command()
@@ -270,7 +270,7 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
     async def run() -> None:
         async with connected(cluster) as keys:
             if undo:
-                click.echo(f"broker {await drains.undo(keys, broker)} leads again before long", err=True)
+                click.echo(f"broker {await drains.undo(keys, broker)} will lead again soon", err=True)
                 return
             incarnation = await drains.drain(keys, broker)
             click.echo(f"broker {incarnation} is being drained; --undo lets it lead again", err=True)

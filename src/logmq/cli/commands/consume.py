@@ -45,8 +45,8 @@ _GARBAGE_THRESHOLD = 100_000
     default="earliest",
     help="An offset, earliest, latest, -10 for the last ten, 15m for the last 15 minutes, or a date and time.",
 )
-@click.option("end", "--until", type=Position(), help="Stop before this, named likewise.")
-@click.option("--count", "-n", type=Count(min=0), help="Stop after so many messages.")
+@click.option("end", "--until", type=Position(), help="Stop before this position, given in the same way.")
+@click.option("--count", "-n", type=Count(min=0), help="Stop after this many messages.")
 @click.option("--follow", "-f", is_flag=True, help="Wait for new messages.")
 @click.option("--group", "-g", metavar="GROUP", help="Continue where this group stopped, and commit its progress.")
 @click.option("--key", "-k", metavar="KEY", help="Print only the newest message with this key.")

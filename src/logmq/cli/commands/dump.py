@@ -95,7 +95,7 @@ def _open(path: Path) -> tuple[Kind, Iterator[Row]]:
         return JOURNAL, _commits(path)
     if path.name == CHECKPOINT:
         return CHECKPOINT_KIND, _checkpoint(path)
-    raise RequestError(f"{path} is no file that LogMQ writes: try a .log, an .index, journal.1 or checkpoint")
+    raise RequestError(f"{path} is not a file that LogMQ writes: try a .log, an .index, journal.1 or checkpoint")
 
 
 def _directory(path: Path) -> Iterator[Row]:
@@ -151,7 +151,7 @@ def _records(path: Path) -> Iterator[Row]:
                 end = start + header.size
             data, position = data[end:], position + end
         if data:
-            yield _damaged_batch(f"at position {position}", f"({len(data)} bytes that are no whole batch)")
+            yield _damaged_batch(f"at position {position}", f"({len(data)} bytes that are not a whole batch)")
 
 
 def _records_of(data: bytes, header: batches.BatchHeader) -> Iterator[Row]:

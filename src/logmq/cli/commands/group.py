@@ -84,7 +84,7 @@ def seek(name: str, target: Target, offset: str, server: Address) -> None:
     with Client(server) as client:
         number = _offset(client, target.partition, offset)
         client.commit(name, target.topic, number, partition=target.partition.index)
-    click.echo(f"group {name} goes on from {number} in {target.partition}", err=True)
+    click.echo(f"group {name} continues from {number} in {target.partition}", err=True)
 
 
 @group.command()

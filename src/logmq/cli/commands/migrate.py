@@ -138,7 +138,7 @@ def _migrate(source: _Place, target: _Place, *, dry_run: bool) -> None:
     try:
         lost = asyncio.run(_carry_out(source, target))
     except KeyboardInterrupt:
-        click.echo("\ninterrupted; the same command goes on from here", err=True)
+        click.echo("\ninterrupted; the same command continues from here", err=True)
         raise SystemExit(ExitCode.INTERRUPTED) from None
     for one in lost:
         click.echo(str(one))

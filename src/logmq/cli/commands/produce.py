@@ -32,7 +32,7 @@ from logmq.model import TopicPartition
     multiple=True,
     help="A header of each message.",
 )
-@click.option("--key-separator", metavar="TEXT", help="What stands between the key and the value in each line.")
+@click.option("--key-separator", metavar="TEXT", help="What separates the key from the value in each line.")
 @click.option(
     "form",
     "--format",

@@ -27,7 +27,7 @@ from logmq.client.http_link import HttpLink
     "--interval",
     type=Quantity("time", parse_seconds, "5s, and 200ms at least", least=200),
     default="2s",
-    help="Time between two looks, such as 5s.",
+    help="Time between refreshes, such as 5s.",
 )
 @server_option
 def top(interval_ms: int, server: Address) -> None:

@@ -103,7 +103,7 @@ def rotate(name: str, password_file: str | None, server: Address, data_dir: Path
     else:
         with Client(server) as client:
             client.set_password(name, password)
-    click.echo(f"user {name} has another password", err=True)
+    click.echo(f"user {name} has a new password", err=True)
 
 
 @user.command()

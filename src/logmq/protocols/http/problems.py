@@ -138,7 +138,7 @@ class AuthenticationOff(RequestProblem):
     status, code = 409, "AUTHENTICATION_OFF"
 
     def __init__(self) -> None:
-        super().__init__("this broker asks nobody who they are: start it with --authentication required")
+        super().__init__("authentication is off: start the broker with --authentication required")
 
 
 class CrossSite(RequestProblem):

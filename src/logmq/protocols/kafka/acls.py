@@ -31,7 +31,7 @@ def check_enforced(context: Context) -> None:
     """Check that rules are enforced: Kafka's clients cannot find out otherwise. Raises: ApiError."""
     if not context.security.required:
         raise ApiError(
-            ErrorCode.security_disabled, "The broker asks nobody who they are: start it with --authentication required."
+            ErrorCode.security_disabled, "Authentication is off: start the broker with --authentication required."
         )
 
 

@@ -156,10 +156,10 @@ def _broker_configs() -> Iterator[BrokerConfig]:
     ):
         yield BrokerConfig(name, kind, setting, meaning=SETTINGS[setting].meaning)
     for name, kind, fixed, meaning in (
-        ("default.replication.factor", Type.INT, "1", "a partition is with one broker, its leader"),
-        ("offsets.topic.replication.factor", Type.INT, "1", "a partition is with one broker, its leader"),
-        ("transaction.state.log.min.isr", Type.INT, "1", "a partition is with one broker, its leader"),
-        ("transaction.state.log.replication.factor", Type.INT, "1", "a partition is with one broker, its leader"),
+        ("default.replication.factor", Type.INT, "1", "a partition has one replica, on its leader"),
+        ("offsets.topic.replication.factor", Type.INT, "1", "a partition has one replica, on its leader"),
+        ("transaction.state.log.min.isr", Type.INT, "1", "a partition has one replica, on its leader"),
+        ("transaction.state.log.replication.factor", Type.INT, "1", "a partition has one replica, on its leader"),
         ("delete.topic.enable", Type.BOOLEAN, "true", "topics can be deleted"),
     ):
         yield BrokerConfig(name, kind, None, fixed, meaning)

@@ -185,7 +185,7 @@ class Frames:
 
 def _check_size(size: int, limit: int) -> None:
     if not _HEADER.size <= size <= limit:
-        raise BadFrame(f"a request of {size} bytes cannot be ({_HEADER.size} to {limit})")
+        raise BadFrame(f"a request of {size} bytes is outside the limits ({_HEADER.size} to {limit})")
 
 
 def parse(data: bytes | bytearray) -> Frame:

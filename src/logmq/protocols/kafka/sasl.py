@@ -54,7 +54,7 @@ class Sasl:
         """
         if self._mechanism is None or self._done:
             self.failed = not self._done
-            raise ApiError(ErrorCode.illegal_sasl_state, "SaslHandshake comes first, and each only once.")
+            raise ApiError(ErrorCode.illegal_sasl_state, "Send SaslHandshake first, and log in only once.")
         self.failed = True  # until it succeeds, so that an exchange that is cancelled meanwhile has failed
         answer, principal = b"", None
         if self._mechanism == PLAIN:

@@ -167,6 +167,6 @@ def parse_settings(words: Sequence[bytes]) -> dict[str, str]:
         if not equals or not name:
             raise InvalidSetting(show(word), "write it as setting=value")
         if name in settings:
-            raise InvalidSetting(name, "it stands there twice")
+            raise InvalidSetting(name, "it appears twice")
         settings[name] = value
     return settings

@@ -52,7 +52,7 @@ class UnexpectedArgument(CommandError):
     """The line goes on where it should end."""
 
     def __init__(self, word: bytes, usage: str) -> None:
-        super().__init__(f"{show(word)} is too much: {usage}")
+        super().__init__(f"{show(word)} is not expected: {usage}")
 
 
 class BadOffset(CommandError):
@@ -150,5 +150,5 @@ class TopicReplaced(CommandError):
     """The topic was dropped while it was being read, and another one was created under its name."""
 
     def __init__(self, topic: str) -> None:
-        super().__init__(f"topic {topic!r} was dropped meanwhile; the one of that name now is another")
+        super().__init__(f"topic {topic!r} was dropped meanwhile, and another one has its name now")
         self.topic = topic

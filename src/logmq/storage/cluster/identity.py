@@ -74,7 +74,7 @@ async def _theirs(objects: Objects) -> str | None:
     except ObjectMissing:
         return None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ForeignObjects(f"the object {_MARK!r} is none of LogMQ's: choose another path") from error
+        raise ForeignObjects(f"the object {_MARK!r} was not written by LogMQ: choose another path") from error
     if format > FORMAT:
         raise ForeignObjects(
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: run the newer LogMQ that began it"

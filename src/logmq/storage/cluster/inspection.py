@@ -81,7 +81,7 @@ async def orphans(cluster: str, objects_url: str, *, delete: bool) -> list[str]:
         found = await _garbage(keys, objects)
         if found is None:
             raise StartupError(
-                "not all leaders have said yet what their lanes reach, so nothing is taken for garbage: each does in"
+                "not all leaders have reported which objects they need, so nothing counts as garbage: each does in"
                 " its next checkpoint (checkpoint_interval_ms); try again then, with brokers running, and if it stays"
                 " so, see logmq cluster verify"
             )

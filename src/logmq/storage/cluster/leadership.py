@@ -2,7 +2,7 @@
 
 Each move is one transaction: IF every head has the revision that this broker last gave it, AND this broker's own key
 exists, THEN write the new heads. If no answer arrives there are three cases, which the heads tell apart: the move was
-carried out; it was not, and is sent again; or this broker was taken for dead, and another one leads.
+carried out; it was not, and is sent again; or this broker was declared dead, and another one leads.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Fenced(Exception):
     """
 
     def __init__(self, stored: bool | None) -> None:
-        super().__init__("this broker was taken for dead")
+        super().__init__("this broker was declared dead")
         self.stored = stored
 
 
@@ -83,7 +83,7 @@ class Leadership:
 
     def _count_retry(self, error: OutcomeUnknown) -> None:
         self.retries += 1
-        _log.warning("a commit has no answer, looking what became of it", extra={"reason": str(error)})
+        _log.warning("a commit was not answered; checking its outcome", extra={"reason": str(error)})
 
     async def _find_out(self, expected: Mapping[str, int], heads: Mapping[int, Head]) -> int | None:
         """Find out whether a move was carried out: its revision if so, None to send it again. Raises: Fenced.

@@ -186,7 +186,7 @@ class ClusterMember:
                 self._kicked.set()
             self.membership.look()
             if not task.cancelled() and (error := task.exception()) is not None:
-                _log.error("lanes could not be moved in an unexpected way", exc_info=error)
+                _log.error("moving lanes failed in an unexpected way", exc_info=error)
 
         task.add_done_callback(ended)
 
@@ -208,7 +208,7 @@ class ClusterMember:
         try:
             await self.store.begin(lanes)
         except LogMQError as error:
-            _log.warning("lanes cannot be begun yet", extra={"reason": str(error)})
+            _log.warning("lanes cannot be started yet", extra={"reason": str(error)})
         except (ObjectMissing, MalformedObject) as error:
             await self._explain(lanes, error)
 

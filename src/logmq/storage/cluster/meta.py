@@ -301,7 +301,7 @@ class ClusterMeta:
                             return done
                         # The sign of a broker without a key is deleted, and then the outcome cannot be known.
                         if not await until_answered(self._is_alive):
-                            raise Unavailable("this broker was taken for dead")
+                            raise Unavailable("this broker was declared dead")
                     fields = change(counters, None if topic is None else json.loads(topic.value))
                     if key is not None or entries:
                         counters[_VERSION] = counters.get(_VERSION, 0) + 1

@@ -364,11 +364,11 @@ class Pipeline:
             for section in batch.sections:
                 head = heads.get(section.lane, current[section.lane])
                 heads[section.lane] = Head(head.term, head.owner, section.commit_number, batch.name, head.checkpoint)
-        judged = set[int]().union(*(batch.judged for batch in batches))
+        relied_on = set[int]().union(*(batch.relied_on for batch in batches))
         if heads:
-            await self._leadership.move(heads, judged)
-        elif judged:
-            await self._leadership.prove(judged)
+            await self._leadership.move(heads, relied_on)
+        elif relied_on:
+            await self._leadership.prove(relied_on)
 
     def _complete(self, batch: Batch) -> None:
         """Apply a committed batch to the lanes, show it to readers, and acknowledge it."""
@@ -432,7 +432,7 @@ class Pipeline:
             _refuse(change, nobody_knows)
 
     def lose_presence(self) -> None:
-        """Fail everything: this broker was taken for dead, and others lead its lanes, or soon will."""
+        """Fail everything: this broker was declared dead, and others lead its lanes, or soon will."""
         self._committing.cancel()
         self._lose(Fenced(None))
 

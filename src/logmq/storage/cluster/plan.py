@@ -54,7 +54,7 @@ class Batch:
     results: list[list[AppendResult]]
     changes: list[asyncio.Future[None]]
     """Completed with the batch, for callers of trims, drops, skips and the like."""
-    judged: set[int]
+    relied_on: set[int]
     """Lanes that a verdict on a producer's batch relies on: this broker must still lead them when it is returned."""
     put: asyncio.Task[None] | None = None
     began: float = 0.0
@@ -157,8 +157,8 @@ class Plan:
         self._now_ms = max(self._now_ms, now_ms)
         sections: dict[int, Section] = {}
         written: dict[int, _Written] = {}
-        judged: set[int] = set()
-        results = [self._place_call(call, sections, written, judged) for call in calls]
+        relied_on: set[int] = set()
+        results = [self._place_call(call, sections, written, relied_on) for call in calls]
         for log_id, offset in trims.items():
             self._section(sections, log_id).trims[log_id] = offset
             if log_id in self._producers:
@@ -177,7 +177,7 @@ class Plan:
         for section in sections.values():
             self._commit_numbers[section.lane] = section.commit_number
             self._objects[section.lane] = name
-        batch = Batch(name, header, body, list(sections.values()), calls, results, changes, judged)
+        batch = Batch(name, header, body, list(sections.values()), calls, results, changes, relied_on)
         batch.record_count = sum([one.record_count for one in written.values()])
         batch.record_size = sum([records.size for records in body.values()])
         return batch
@@ -191,14 +191,14 @@ class Plan:
         return sections[lane]
 
     def _place_call(
-        self, call: PendingCall, sections: dict[int, Section], written: dict[int, _Written], judged: set[int]
+        self, call: PendingCall, sections: dict[int, Section], written: dict[int, _Written], relied_on: set[int]
     ) -> list[AppendResult]:
-        refusal = self._refusal(call, judged) if call.atomic else None
+        refusal = self._refusal(call, relied_on) if call.atomic else None
         if refusal is not None:
             return [refusal] * len(call.appends)
-        return [self._place(append, sections, written, judged) for append in call.appends]
+        return [self._place(append, sections, written, relied_on) for append in call.appends]
 
-    def _refusal(self, call: PendingCall, judged: set[int]) -> LogMQError | None:
+    def _refusal(self, call: PendingCall, relied_on: set[int]) -> LogMQError | None:
         """Why one of the appends of an atomic call cannot be stored; None if all can."""
         for append in call.appends:
             spec = self._partitions.get(append.partition)
@@ -210,12 +210,12 @@ class Plan:
             if append.producer is not None and known is not None:
                 verdict = known.check(append.producer)
                 if isinstance(verdict, LogMQError):
-                    judged.add(lane_of(spec.log_id))
+                    relied_on.add(lane_of(spec.log_id))
                     return verdict
         return None
 
     def _place(
-        self, append: Append, sections: dict[int, Section], written: dict[int, _Written], judged: set[int]
+        self, append: Append, sections: dict[int, Section], written: dict[int, _Written], relied_on: set[int]
     ) -> AppendResult:
         spec = self._partitions.get(append.partition)
         if spec is None:
@@ -228,7 +228,7 @@ class Plan:
         if append.producer is not None:
             verdict = self._check(log_id, append, appended)
             if verdict is not None:
-                judged.add(lane_of(log_id))
+                relied_on.add(lane_of(log_id))
                 return verdict
             self._section(sections, log_id).marks.append(ProducerMark.of(log_id, append.producer, appended))
         self._section(sections, log_id)
@@ -249,10 +249,10 @@ class Plan:
     def _check(self, log_id: int, append: Append, appended: Appended) -> Appended | LogMQError | None:
         assert append.producer is not None
         producers = self._producers.setdefault(log_id, Producers())
-        judged = producers.check(append.producer)
-        if judged is None:
+        verdict = producers.check(append.producer)
+        if verdict is None:
             producers.add(append.producer, appended)
-        return judged
+        return verdict
 
     def _lay_out(self, sections: dict[int, Section], written: Mapping[int, _Written]) -> dict[int, Buffers]:
         """Put the records of each log together, in extents that are read as a whole; returns `Batch.body`."""

@@ -124,7 +124,7 @@ class Reader:
     async def _explain_missing(self, partition: TopicPartition, extent: Extent) -> NoReturn:
         """Raise the reason for a missing object.
 
-        A leader's objects are never deleted, so it is damage; unless this broker was taken for dead, and does not know
+        A leader's objects are never deleted, so it is damage; unless this broker was declared dead, and does not know
         it yet.
         """
         lane = lane_of(self._partitions.find(partition).log_id)

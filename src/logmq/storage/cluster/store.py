@@ -58,7 +58,7 @@ class ClusterStore:
         clock: Clock,
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        """`on_failure` is called on the loop if this broker was taken for dead: it should stop and be restarted."""
+        """`on_failure` is called on the loop if this broker was declared dead: it should stop and be restarted."""
         self.metrics = StorageMetrics()
         self.cluster_metrics = ClusterMetrics()
         self.partitions = partitions = Partitions(specs)
@@ -383,11 +383,11 @@ class ClusterStore:
                 await self.maintenance.maintain()
                 self.compaction.begin()
             except LogMQError:
-                if self.failure is None:  # else this broker was taken for dead, and has reported it
+                if self.failure is None:  # else this broker was declared dead, and has reported it
                     raise
 
     def lose_presence(self) -> None:
-        """Stop: this broker was taken for dead, and others lead its lanes, or soon will."""
+        """Stop: this broker was declared dead, and others lead its lanes, or soon will."""
         self.pipeline.lose_presence()
 
     async def close(self) -> None:

@@ -149,7 +149,7 @@ def _decode_transactions(body: bytes, position: int) -> tuple[int, Transactions,
     middle = position + undecided_count * _UNDECIDED.size
     end = middle + aborted_count * _ABORTED.size
     if end > len(body):
-        raise struct.error("a log has less transactions than it says")
+        raise struct.error("a log has fewer transactions than it says")
     undecided = {number: Undecided(*one) for number, *one in _UNDECIDED.iter_unpack(body[position:middle])}
     aborted = [Withdrawn(*one) for one in _ABORTED.iter_unpack(body[middle:end])]
     return log_id, Transactions(undecided, aborted, len(aborted), next_offset, visible_end), end

@@ -181,7 +181,7 @@ class Maintenance:
             try:
                 self._checkpointer.run()
             except OSError as error:
-                _log.warning("no checkpoint at the stop", extra={"reason": error.strerror})
+                _log.warning("no checkpoint was written at shutdown", extra={"reason": error.strerror})
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 

@@ -27,7 +27,7 @@ from logmq.storage.local.recovery.chain import open_journal_files, read_chain, v
 from logmq.storage.local.recovery.recovery import recover
 from logmq.storage.local.segment import Segment
 
-_SET_ASIDE = "they are no whole records, or of a commit that was not finished"
+_SET_ASIDE = "they are not whole records, or belong to an unfinished commit"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def verify(files: Files, specs: Iterable[LogSpec], clock: Clock) -> Iterator[Pro
         replacement.finish(files)
     start = checkpoint.read(files)
     if start is None:
-        yield Finding("checkpoint", "has a wrong checksum; the next start makes it anew from indexes and journal")
+        yield Finding("checkpoint", "has a wrong checksum; the next start rebuilds it from indexes and journal")
     chain = read_chain(open_journal_files(files), None if start is None else start.commit)
     for name in chain.mended:
         yield Finding(name, "has a flipped bit in its header; the next start mends it")
@@ -121,13 +121,13 @@ class _Verification:
         if index_size:
             header = self._opened.get(segment.index.name).read_at(0, 32)
             if header != encode_header(base_offset, log_id_of(header)):
-                yield Finding(segment.index.name, "has a wrong header; the index can be made anew")
+                yield Finding(segment.index.name, "has a wrong header; the index can be rebuilt")
         entries = _salvage(self._opened, segment, index_size)
         if state is not None:
             entries = [entry for entry in entries if entry is None or entry.position <= state.end_position]
         for number, entry in enumerate(entries):
             if entry is None:
-                yield Finding(segment.index.name, f"entry {number} has a wrong checksum; it can be made anew")
+                yield Finding(segment.index.name, f"entry {number} has a wrong checksum; it can be rebuilt")
         for before, entry in pairwise([segment.origin(), *entries]):
             if before is None or entry is None:
                 continue
@@ -141,7 +141,7 @@ class _Verification:
         if len(data) != entry.position - before.position or crc32c(data) != entry.crc:
             yield Finding(segment.name, "the bytes do not match their checksum", before.offset, entry.offset)
         elif CODECS[spec.format].walk(data).end != len(data):
-            yield Finding(segment.name, "the bytes are no whole records", before.offset, entry.offset)
+            yield Finding(segment.name, "the bytes are not whole records", before.offset, entry.offset)
         yield Progress(self._checked, self._total)
 
     def check_part(self, spec: LogSpec, part: Part, inline: bytes, commit: int) -> Iterator[Progress | Finding]:

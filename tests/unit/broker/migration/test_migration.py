@@ -265,7 +265,7 @@ async def test_a_target_that_holds_something_else_is_refused(ends: Ends) -> None
                 await Migration(third, new).begin()
             with pytest.raises(MigrationRefused, match=r"holds topics already \(t\)"):
                 await Migration(old, third).begin()
-            with pytest.raises(MigrationRefused, match="carry that one through"):
+            with pytest.raises(MigrationRefused, match="finish that one first"):
                 await Migration(new, third).begin()
 
 

@@ -64,7 +64,7 @@ async def test_a_method_that_is_not_taken_is_told_which_are(http: HttpStage) -> 
 
 @pytest.mark.parametrize("query", ["partitions=1", "limit=1&limit=2", "%ff=1", "search=%ff"])
 async def test_parameters_that_a_call_does_not_know_are_refused(http: HttpStage, query: str) -> None:
-    """A misspelt one does not pass for none, nor one that is there twice, nor one that is no text."""
+    """A misspelt one does not pass for none, nor one that appears twice, nor one that is no text."""
     await http.client.post("/topics", json={"name": "orders"})
     for path in ("/topics", "/topics/orders", "/groups", "/broker"):
         answer = await http.client.get(f"{path}?{query}")

@@ -49,4 +49,4 @@ async def test_nothing_but_assets_is_served(http: HttpStage) -> None:
     for path in ("/console/assets/../index.html", "/console/assets/..%2f..%2fconsole.py", "/console/index.html"):
         assert (await http.client.get(path)).status_code == 404
     answer = await http.client.get("/console/assets/index-OLD.js")
-    assert answer.status_code == 404 and "load its page again" in answer.text
+    assert answer.status_code == 404 and "reload its page" in answer.text

@@ -106,7 +106,7 @@ def test_only_produce_may_be_large() -> None:
     frames = Frames(64 << 20)
     assert frames.feed(head.pack(PLAIN_REQUEST_SIZE_MAX + 1, PRODUCE)) == []
     assert Frames(64 << 20).feed(head.pack(PLAIN_REQUEST_SIZE_MAX, METADATA)) == []
-    with pytest.raises(BadFrame, match="bytes cannot be"):
+    with pytest.raises(BadFrame, match="outside the limits"):
         Frames(64 << 20).feed(head.pack(PLAIN_REQUEST_SIZE_MAX + 1, METADATA))
 
 

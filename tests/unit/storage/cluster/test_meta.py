@@ -72,7 +72,7 @@ def test_a_broker_that_was_taken_for_dead_does_not_know_what_came_of_its_change(
         monkeypatch.setattr(link, "commit", lose)
         monkeypatch.setattr(link, "get", tidied)
         one = ClusterMeta(link, "one", {alive: revision}, Config(), MovedClock())
-        with pytest.raises(Unavailable, match="taken for dead"):
+        with pytest.raises(Unavailable, match="declared dead"):
             await one.create_topic("t", Format.PLAIN, 1, {})
         assert TOPICS + "t" in world.values
 

@@ -180,7 +180,7 @@ class _Parser:
     def _choice(self) -> _Part:
         self._depth += 1
         if self._depth > _NESTING_MAX:
-            raise self._error(f"groups lie more than {_NESTING_MAX} deep in each other")
+            raise self._error(f"groups are nested more than {_NESTING_MAX} deep")
         before = self._ignores_case
         parts = [self._sequence()]
         while self._take("|"):

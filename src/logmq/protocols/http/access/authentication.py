@@ -24,7 +24,7 @@ from logmq.security.principals import Principal
 from logmq.security.session import Method, Session
 
 _SECRETS = re.compile(rb"(?:^|&)(access_token|api_key|apikey|auth|password|token)=", re.IGNORECASE)
-_HOW = "send a user and a password (curl --user NAME) or a token (Authorization: Bearer), or log in by the console"
+_HOW = "send a user and a password (curl --user NAME) or a token (Authorization: Bearer), or log in to the console"
 
 
 def check_url(connection: HTTPConnection) -> None:
@@ -92,4 +92,4 @@ def _check_own_page(connection: HTTPConnection) -> None:
     else:
         own = is_own_origin(origin, connection.headers.get("host", ""))
     if not own:
-        raise CrossSite("a login of the console is for the console's own pages; programs send a password or a token")
+        raise CrossSite("a console login only works for the console's own pages; programs send a password or a token")

@@ -239,7 +239,7 @@ class HttpConnection(Connection, HttpToolsProtocol):  # type: ignore[misc]  # uv
             head = without_upgrade(method, self.url, version, self.headers)
             return self._parse(head) and (not rest or self._parse(rest))
         if has_body(self.headers):
-            self._refuse(MalformedRequest("the handshake of a WebSocket has no body"))
+            self._refuse(MalformedRequest("a WebSocket handshake must not have a body"))
         elif not self._is_busy():
             self._let_go()
             self.handle_websocket_upgrade()
@@ -371,13 +371,13 @@ def _refusal_of(error: httptools.HttpParserError, method: bytes) -> RequestProbl
         if isinstance(cause, RequestProblem):
             return cause
         if not isinstance(cause, httptools.HttpParserError | ValueError):
-            _log.error("a request could not be taken in an unexpected way", exc_info=cause)
+            _log.error("parsing a request failed in an unexpected way", exc_info=cause)
         return MalformedRequest("the URL of the request is not valid")
     if method == b"PRI":
         return WrongVersion("HTTP/2 is not spoken here; use HTTP/1.1")
     # A person at `nc` may mean the text protocol, whose commands do not begin like HTTP requests.
     hint = "; to delete a topic in the text protocol, send DROP" if method == b"DELETE" else ""
-    return MalformedRequest(f"these bytes are no HTTP/1.1 request: {str(error) or type(error).__name__}{hint}")
+    return MalformedRequest(f"this is not an HTTP/1.1 request: {str(error) or type(error).__name__}{hint}")
 
 
 _HEAD_TOO_LARGE = HeadTooLarge(f"request line and headers have more than {HTTP_HEAD_SIZE_MAX} bytes; send fewer")

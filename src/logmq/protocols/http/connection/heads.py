@@ -20,16 +20,16 @@ def check_head(method: bytes, version: str, target: bytes, headers: Headers) -> 
     if version not in {"1.0", "1.1"}:
         raise WrongVersion(f"HTTP/{version} is not spoken here; use HTTP/1.1")
     if method == b"CONNECT":
-        raise NotImplementedHere("this is a broker, no proxy: CONNECT leads nowhere")
+        raise NotImplementedHere("this is a broker, not a proxy: CONNECT is not supported")
     if not target.startswith(b"/") and target != b"*" and authority_of(target) is None:
-        raise MalformedRequest("the target of the request is no path; it begins with a slash")
+        raise MalformedRequest("the target of the request is not a path; it must begin with a slash")
     _check_encoding(version, _values(headers, b"transfer-encoding"))
     hosts = _values(headers, b"host")
     if len(hosts) > 1 or (not hosts and version == "1.1"):
-        raise MalformedRequest("the request must have one header Host, no more and no fewer (RFC 9112, 3.2)")
+        raise MalformedRequest("the request must have exactly one Host header (RFC 9112, 3.2)")
     for host in (*hosts, authority_of(target) or b""):
         if _HOST.fullmatch(host) is None:
-            raise MalformedRequest("the header Host is no name and port")
+            raise MalformedRequest("the Host header is not a host name with an optional port")
 
 
 def _check_encoding(version: str, encodings: Sequence[bytes]) -> None:
@@ -38,7 +38,7 @@ def _check_encoding(version: str, encodings: Sequence[bytes]) -> None:
     if version == "1.0":
         raise MalformedRequest("HTTP/1.0 has no Transfer-Encoding")
     if [each.strip().lower() for each in encodings] != [b"chunked"]:
-        raise NotImplementedHere("Transfer-Encoding can be chunked and nothing else")
+        raise NotImplementedHere("the only supported Transfer-Encoding is chunked")
 
 
 def authority_of(target: bytes) -> bytes | None:

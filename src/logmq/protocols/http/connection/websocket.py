@@ -30,7 +30,7 @@ class SocketConnection(WebSocketsSansIOProtocol):
         """See uvicorn. The application starts in the next turn of the loop."""
         super().handle_connect(event)
         if not self.close_sent:
-            cast(Any, self.scope)["extensions"] |= {EXTENSION: SocketOutlet(self), PEER: principal_of(self.transport)}
+            cast(Any, self.scope)["extensions"] |= {EXTENSION: SocketOutput(self), PEER: principal_of(self.transport)}
 
     async def send(self, message: Any) -> None:
         """See uvicorn, which would treat a refused handshake as an unanswered one."""
@@ -57,7 +57,7 @@ class SocketConnection(WebSocketsSansIOProtocol):
         self.close_timer = self.loop.call_later(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
 
 
-class SocketOutlet(Output):
+class SocketOutput(Output):
     """The output of a WebSocket."""
 
     __slots__ = ("_connection",)

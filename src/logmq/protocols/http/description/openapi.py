@@ -21,18 +21,18 @@ Node: TypeAlias = dict[str, Any]
 
 _NO_CONTENT = frozenset({204, 304})
 _ABOUT = (
-    "A durable log: topics are made, written, read, followed and searched. Times are milliseconds since 1970, sizes are"
-    " bytes. Errors are problem documents (RFC 9457). Parameters and fields that a call does not know are refused."
+    "A durable log: topics are created, written, read, followed and searched. Times are milliseconds since 1970, sizes"
+    " are bytes. Errors are problem documents (RFC 9457). Parameters and fields that a call does not know are refused."
 )
 _REFERENCE = re.compile(r"\s*Durability: as `[^.]*\.")
 _REST_PROXY = "REST Proxy"
 _SUBJECTS = {
-    "Topics": "Made, described, changed and deleted.",
+    "Topics": "Created, described, changed and deleted.",
     "Records": "Stored, read, waited for, searched.",
     "Live": "Records as they come.",
     "Groups": "Who reads what together, and how far they have come.",
-    "Access": "Who clients are, what they may do, and how fast; rules hold where clients must say who they are.",
-    "Broker": "What it is, what it does, and whether it is well.",
+    "Access": "Who clients are, what they may do, and how fast; rules apply if authentication is required.",
+    "Broker": "What it is, what it does, and whether it is healthy.",
     "Durable Streams": "The Durable Streams protocol: streams that are topics.",
     _REST_PROXY: "Calls that programs written for the Kafka REST Proxy make.",
 }
@@ -191,10 +191,10 @@ def _is_text(media_type: str) -> bool:
 def _problem(schemas: Schemas) -> Node:
     example = {
         "type": "urn:logmq:error:unknown-topic", "title": "Unknown topic", "status": 404, "code": "UNKNOWN_TOPIC",
-        "detail": "There is no topic 'orders'; the first message to it makes one", "field": "topic",
+        "detail": "There is no topic 'orders'; the first message to it creates it", "field": "topic",
     }  # fmt: skip
     return {
-        "description": "It was not done: `code` says why to programs, `detail` to people; `field` names the input.",
+        "description": "The request failed: `code` says why to programs, `detail` to people; `field` names the input.",
         "content": {MEDIA_TYPE: {"schema": schemas.of(Problem), "example": example}},
     }
 

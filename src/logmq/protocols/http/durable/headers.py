@@ -25,7 +25,7 @@ def content_type_of(headers: Headers) -> str | None:
     if not text:
         return None
     if len(text) > _CONTENT_TYPE_SIZE_MAX or not text.isascii() or _CONTENT_TYPE.fullmatch(text) is None:
-        raise InvalidInput("this is no content type", "Content-Type")
+        raise InvalidInput("this is not a content type", "Content-Type")
     return text
 
 
@@ -51,13 +51,13 @@ def _moment_ms(text: str) -> int:
             raise ValueError(text)
         return int(datetime.fromisoformat(text.upper()).timestamp() * 1000)
     except (ValueError, OverflowError):
-        raise InvalidInput("this is no time such as 2026-01-31T12:00:00Z", "Stream-Expires-At") from None
+        raise InvalidInput("this is not a time such as 2026-01-31T12:00:00Z", "Stream-Expires-At") from None
 
 
 def number(text: str, name: str) -> int:
     """A whole number in plain decimal digits. Raises: InvalidInput."""
     if _NUMBER.fullmatch(text) is None or not text.isascii() or int(text) > _SAFE_INTEGER_MAX:
-        raise InvalidInput(f"this is no whole number from 0 to {_SAFE_INTEGER_MAX}", name)
+        raise InvalidInput(f"this is not a whole number from 0 to {_SAFE_INTEGER_MAX}", name)
     return int(text)
 
 
@@ -67,7 +67,9 @@ def producer_of(headers: Headers) -> Producer | None:
     if id is None and epoch is None and seq is None:
         return None
     if not id or epoch is None or seq is None:
-        raise InvalidInput("Producer-Id, Producer-Epoch and Producer-Seq belong together, none empty", "Producer-Id")
+        raise InvalidInput(
+            "Producer-Id, Producer-Epoch and Producer-Seq must be given together, and not be empty", "Producer-Id"
+        )
     if len(id) > STREAM_PRODUCER_ID_SIZE_MAX:
         raise InvalidInput(f"a producer's id has at most {STREAM_PRODUCER_ID_SIZE_MAX} characters", "Producer-Id")
     return Producer(id, number(epoch, "Producer-Epoch"), number(seq, "Producer-Seq"))

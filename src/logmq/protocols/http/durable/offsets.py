@@ -32,7 +32,7 @@ def parse_offset(text: str) -> int:
     """Parse an offset sent by a client. Raises: InvalidInput."""
     match = _OFFSET.fullmatch(text)
     if match is None or not text.isascii():
-        raise InvalidInput("this is no offset of this broker; send back one that it gave, or -1, or now", "offset")
+        raise InvalidInput("this is not an offset of this broker; send back one that it gave, or -1, or now", "offset")
     return int(match[1])
 
 

@@ -66,7 +66,7 @@ class Forwarded:
         if not self._is_here():
             raise NotLeader(question.path)
         if len(self) >= FORWARDED_COUNT_MAX:
-            raise Throttled("this broker answers as many requests of others as it may")
+            raise Throttled("this broker has reached its limit of forwarded requests")
         run = _Run(self._app, _scope(question, self._session(question)), body)
         self._beginning += 1
         try:

@@ -66,15 +66,15 @@ class RulesQuery(Query, frozen=True):
     principal: Annotated[str, Meta(description="whom they are for")] | None = None
     operation: _Operation | None = None
     resource_type: Annotated[_Type, Meta(description="what they are about")] | None = None
-    resource_name: Annotated[str, Meta(description="the name as it stands in the rule")] | None = None
+    resource_name: Annotated[str, Meta(description="the name as it is written in the rule")] | None = None
     pattern_type: (
         Annotated[
             Literal["literal", "prefixed", "match"],
-            Meta(description="match: all that hold for a resource of this name, by prefixes and stars too"),
+            Meta(description="match: all that apply to a resource of this name, also by prefix or wildcard"),
         ]
         | None
     ) = None
-    host: Annotated[str, Meta(description="the host as it stands in the rule")] | None = None
+    host: Annotated[str, Meta(description="the host as it is written in the rule")] | None = None
 
 
 async def list_rules(request: Request) -> Response:
@@ -94,7 +94,7 @@ async def remove_rules(request: Request) -> Response:
     """Remove rules, and return them. Durability: they stay removed after a power cut once this is answered."""
     query = query_of(request, RulesQuery)
     if query == RulesQuery():
-        raise InvalidInput("this would remove all rules; say which, by one parameter at least")
+        raise InvalidInput("this would remove all rules; select some with at least one parameter")
     (removed,) = await context_of(request).security.rules.remove([_filter_of(query)])
     await audit_rules(request, "remove", removed)
     return _answer(request, removed)

@@ -84,7 +84,7 @@ async def describe_cluster(request: Request) -> Response:
     broker = context_of(request).broker
     overview, held = await broker.store.overview(), broker.store.store_statistics()
     if overview is None or held.cluster is None:
-        raise NotFound("this broker keeps its records in local files and is in no cluster")
+        raise NotFound("this broker keeps its records in local files and is not part of a cluster")
     done = held.cluster.metrics
     return answer_json(
         ClusterAnswer(

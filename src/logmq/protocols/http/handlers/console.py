@@ -60,7 +60,7 @@ def _front_page(routes: Iterable[ApiRoute]) -> Endpoint:
         page = _files().get("index.html")
         if page is None:
             return PlainTextResponse(
-                "The console is not built: `make console` does it in the sources. Without it, curl has all there is.\n",
+                "The console is not built: `make console` does it in the sources. The API works without it.\n",
                 status_code=503,
             )
         return _answer(request, page, _PAGE_HEADERS)
@@ -72,7 +72,7 @@ async def _show_asset(request: Request) -> Response:
     file = _files().get(f"assets/{request.path_params['name']}")
     if file is None:
         # A page of an earlier version refers to it; once reloaded, it names the current files.
-        return PlainTextResponse("There is no such file of the console; load its page again.\n", status_code=404)
+        return PlainTextResponse("The console has no such file; reload its page.\n", status_code=404)
     return _answer(request, file, _ASSET_HEADERS)
 
 

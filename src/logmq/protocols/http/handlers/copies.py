@@ -47,7 +47,7 @@ class NewCopy(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"
 
     to: str
     start: Annotated[Position, Meta(description="where to begin, as in reading records")] = "earliest"
-    until: Annotated[Position, Meta(description="what to end before, named likewise")] = "latest"
+    until: Annotated[Position, Meta(description="where to stop, in the same form")] = "latest"
     append: Annotated[bool, Meta(description="whether to add the records to a topic that exists")] = False
     partitions: int | None = None
     format: Format | None = None
@@ -70,7 +70,7 @@ async def copy_topic(request: Request) -> Response:
     about(request, f"{source.name} to {wanted.to}")
     _check_rights(session, source, wanted)
     if len(context.copies) >= HTTP_COPIES_MAX:
-        raise Throttled(f"{HTTP_COPIES_MAX} copies are going on, which is as many as may", _RETRY_AFTER_MS)
+        raise Throttled(f"{HTTP_COPIES_MAX} copies are running, which is the limit", _RETRY_AFTER_MS)
     spans = await _spans(context, source, wanted)
     target = await (_existing(context, source, wanted) if wanted.append else _created(context, source, wanted))
     conversion = Conversion(source, target, _choice(source, target))

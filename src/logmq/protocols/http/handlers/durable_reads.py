@@ -51,7 +51,7 @@ async def read_stream(request: Request) -> Response:
         return _describe(streams, await streams.find(request.path_params["topic"], touch=False))
     query = query_of(request, StreamQuery)
     if query.live is not None and query.offset is None:
-        raise InvalidInput("to follow a stream say from where: an offset, -1, or now", "offset")
+        raise InvalidInput("following a stream needs a start: an offset, -1, or now", "offset")
     stream = await streams.find(request.path_params["topic"])
     reader, offset = (
         Reader(context_of(request), access_of(request), streams, stream),

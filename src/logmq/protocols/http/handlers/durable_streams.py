@@ -69,7 +69,7 @@ def _fork_of(request: Request) -> ForkWanted | None:
     offset, sub_offset = request.headers.get("stream-fork-offset"), request.headers.get("stream-fork-sub-offset")
     if source is None:
         if offset is not None or sub_offset is not None:
-            raise InvalidInput("what is to be forked is not said", "Stream-Forked-From")
+            raise InvalidInput("the stream to fork from is missing", "Stream-Forked-From")
         return None
     return ForkWanted(
         unquote(source.partition("?")[0]).rpartition("/")[2],

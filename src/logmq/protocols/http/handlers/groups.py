@@ -254,7 +254,7 @@ async def set_offsets(request: Request) -> Response:
     async for index, each in in_turns(enumerate(wanted.offsets), _TURN_OFFSET_COUNT):
         partition = TopicPartition(each.topic, each.partition)
         if partition in offsets:
-            raise InvalidInput(f"{partition} is there twice", f"offsets[{index}]")
+            raise InvalidInput(f"{partition} appears twice", f"offsets[{index}]")
         access_of(request).require(Operation.READ, ResourceType.TOPIC, each.topic)
         await context.broker.topics.find(each.topic)
         context.broker.topics.check_partition(partition)

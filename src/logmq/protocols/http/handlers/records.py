@@ -176,7 +176,7 @@ def _contents_in(body: bytes) -> tuple[list[Content], FieldNames]:
             raise InvalidInput('the body has neither "records" nor a "value"; a record without one has "value": null')
         return contents_of([given], only_record), only_record
     if _has_fields(given):
-        raise InvalidInput('fields of a record stand in "records", not beside it')
+        raise InvalidInput('the fields of a record belong inside "records", not beside it')
     if not given.records:
         raise InvalidInput("there are no records", "records")
     check_record_count(len(given.records))
@@ -275,7 +275,7 @@ async def download_record(request: Request) -> Response:
     except OffsetOutOfRange as error:
         raise NoRecord(str(error), "offset") from None
     if not found.records or found.records[0].offset != offset:
-        raise NoRecord(f"there is no record at the very offset {offset} of {partition}", "offset")
+        raise NoRecord(f"there is no record at exactly offset {offset} of {partition}", "offset")
     answer = _answer_value(partition, found)
     name = f"{partition.topic}-{partition.index}-{offset}.bin"
     answer.headers["Content-Disposition"] = f'attachment; filename="{name}"'
@@ -285,7 +285,7 @@ async def download_record(request: Request) -> Response:
 def _offset_in(text: str) -> int:
     if text.isascii() and text.isdigit() and len(text) < 20:
         return int(text)
-    raise InvalidInput(f"{text[:40]!r} is no offset: use a number", "offset")
+    raise InvalidInput(f"{text[:40]!r} is not an offset: use a number", "offset")
 
 
 _NEW_RECORDS = msgspec.json.Decoder(NewRecords)

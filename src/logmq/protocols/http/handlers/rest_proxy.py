@@ -77,12 +77,12 @@ def _partition_in(request: Request) -> int | None:
         return None
     if text.isascii() and text.isdigit() and len(text) < 10:
         return int(text)
-    raise InvalidInput(f"{text[:40]!r} is no partition: use a number", "partition")
+    raise InvalidInput(f"{text[:40]!r} is not a partition: use a number", "partition")
 
 
 def _unsupported(kind: str) -> str:
     if kind.startswith("application/vnd.kafka."):
-        return f"{kind[:80]} needs a schema registry, which is not there; use one of {', '.join(v2.EMBEDDINGS)}"
+        return f"{kind[:80]} needs a schema registry, which is not supported; use one of {', '.join(v2.EMBEDDINGS)}"
     return f"this takes {' or '.join(v2.EMBEDDINGS)}, not {kind[:80]!r}; other JSON goes to /topics/{{topic}}/records"
 
 
@@ -112,7 +112,7 @@ async def describe_cluster(request: Request) -> Response:
     """Describe the cluster with this id."""
     cluster = _cluster(request)
     if request.path_params["cluster"] != cluster.cluster_id:
-        raise NotFound(f"there is no other cluster than {cluster.cluster_id}", "cluster")
+        raise NotFound(f"the only cluster is {cluster.cluster_id}", "cluster")
     return _answer(cluster)
 
 

@@ -47,11 +47,11 @@ class SearchQuery(DecodingQuery, frozen=True):
     )
     partition: Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="all, if none is given")] | None = None
     offset: Annotated[str, Meta(description="where to begin, as in reading records")] = "earliest"
-    until: Annotated[int, Meta(ge=0, le=2**63 - 1, description="the offset to end before; else what is there now")] = (
-        2**63 - 1
-    )
+    until: Annotated[
+        int, Meta(ge=0, le=2**63 - 1, description="the offset before which to stop; by default the current end")
+    ] = 2**63 - 1
     matches_max: Annotated[int, Meta(ge=1, le=_MATCHES_MAX, description="records to be found at most")] = 100
-    ignore_case: Annotated[bool, Meta(description="whether case is of no matter")] = True
+    ignore_case: Annotated[bool, Meta(description="whether to ignore case")] = True
 
 
 class SearchProgress(msgspec.Struct):
@@ -83,7 +83,7 @@ async def search_records(request: Request) -> Response:
     partitions = topic.partitions() if query.partition is None else [TopicPartition(topic.name, query.partition)]
     starts = [await resolve_offset(context, partition, query.offset) for partition in partitions]
     if context.searches.locked():
-        raise Throttled(f"{HTTP_SEARCHES_MAX} searches are going on, which is as many as may", _RETRY_AFTER_MS)
+        raise Throttled(f"{HTTP_SEARCHES_MAX} searches are running, which is the limit", _RETRY_AFTER_MS)
     if request.method == "HEAD":
         return answer_events(())
     text = Text(query.query, fields, ignore_case=query.ignore_case)

@@ -15,7 +15,7 @@ from logmq.errors import LogMQError
 from logmq.limits import LIVE_RATE_MAX
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.connection.output import Output, output_of
-from logmq.protocols.http.connection.websocket import SocketOutlet
+from logmq.protocols.http.connection.websocket import SocketOutput
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.live.conversation import Conversation
 from logmq.protocols.http.live.events import SERVER_SENT_EVENTS, SOCKET_MESSAGES, UNCHUNKED_EVENTS, EventFormat
@@ -50,7 +50,7 @@ class StreamQuery(DecodingQuery, frozen=True):
         ]
         | None
     ) = None
-    after: Annotated[str, Meta(description="the id of an event to go on behind, as Last-Event-ID")] | None = None
+    after: Annotated[str, Meta(description="the id of the event to continue after, as Last-Event-ID")] | None = None
 
 
 class Opening:
@@ -142,7 +142,7 @@ async def stream_socket(socket: WebSocket) -> None:
         return
     await socket.accept()
     output = output_of(socket.scope)
-    assert isinstance(output, SocketOutlet)
+    assert isinstance(output, SocketOutput)
     async with opening.subscribe(output) as subscription:
         conversation = Conversation(
             socket, context_of(socket), session_of(socket), opening.wanted.topic.name, query.partition
@@ -154,6 +154,6 @@ async def stream_socket(socket: WebSocket) -> None:
     listening.cancel()
     await asyncio.wait({listening}, timeout=_LAST_TIME_MAX_S)
     if subscription.ended.done():
-        output.close(_FAILED, "nothing to go on from")
+        output.close(_FAILED, "the stream cannot continue")
     else:
         output.close(_GOING_AWAY, "the broker stops")

@@ -109,7 +109,7 @@ async def _offsets(
     async for index, each in in_turns(enumerate(wanted)):
         partition, of_group = TopicPartition(each.topic, each.partition), offsets.setdefault(each.group, {})
         if partition in of_group:
-            raise InvalidInput(f"{partition} is there twice for {each.group}", f"offsets[{index}]")
+            raise InvalidInput(f"{partition} appears twice for {each.group}", f"offsets[{index}]")
         access.require(Operation.READ, ResourceType.GROUP, each.group)
         access.require(Operation.READ, ResourceType.TOPIC, each.topic)
         await context.broker.topics.find(each.topic)

@@ -98,7 +98,7 @@ class Conversation:
         """Process a message; returns the answer."""
         try:
             if text is None:
-                raise InvalidInput("a message of bytes says nothing here; send text")
+                raise InvalidInput("binary messages are not supported; send text")
             message = decoded(text.encode(), _PRODUCE)
             if not message.records:
                 raise InvalidInput("there is nothing to store", "records")

@@ -24,7 +24,7 @@ def parse(text: str) -> int | Mapping[int, int]:
     if _OF_SEVERAL.fullmatch(text):
         pairs = [pair.split("=") for pair in text.split(",")]
         return {int(partition): int(last) + 1 for partition, last in pairs}
-    raise InvalidInput(f"{text[:60]!r} is no id of an event of this broker", "Last-Event-ID")
+    raise InvalidInput(f"{text[:60]!r} is not an event id of this broker", "Last-Event-ID")
 
 
 class Positions(dict[int, int]):

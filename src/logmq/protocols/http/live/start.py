@@ -20,7 +20,7 @@ class Rewritten(RequestProblem):
 
     def __init__(self, partition: TopicPartition, offset: int, high_watermark: int) -> None:
         super().__init__(
-            f"{partition} ends at offset {high_watermark}, before offset {offset} to go on from: it was made anew,"
+            f"{partition} ends at offset {high_watermark}, before offset {offset} to continue from: it was recreated,"
             " and is read from its start"
         )
 

@@ -130,7 +130,7 @@ class Subscription:
             self.write(await self._reader.read(index, until=self._feed.positions[index]))
             timeout_s = self._context.config.slow_reader_timeout_ms / 1000
             if not await self._output.drained(timeout_s):
-                self._drop(f"it took too little for {timeout_s:g} s")
+                self._drop(f"it read too little for {timeout_s:g} s")
                 return
         # Nothing left to read: the feed has yet to reach what this one has already seen.
         await asyncio.sleep(0 if behind else LIVE_PAUSE_S)

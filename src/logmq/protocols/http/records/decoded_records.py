@@ -54,7 +54,7 @@ def _encoding(text: str | None, name: str) -> PayloadEncoding | None:
     try:
         return None if text is None else PayloadEncoding.parse(text)
     except ValueError:
-        raise InvalidInput(f"{shown(text or '')} is no encoding; it takes {ENCODING.allowed}", name) from None
+        raise InvalidInput(f"{shown(text or '')} is not an encoding; it takes {ENCODING.allowed}", name) from None
 
 
 async def answers_of(

@@ -142,7 +142,7 @@ def _binary(text: bytes, field: str) -> bytes:
         return _BASE64.decode(text).base64
     except msgspec.DecodeError:
         raise InvalidInput(
-            'this is not base64: use letters, digits, "+" and "/" in groups of four, filled up with "="',
+            'this is not base64: use letters, digits, "+" and "/" in groups of four, padded with "="',
             f"{field}.base64",
         ) from None
 

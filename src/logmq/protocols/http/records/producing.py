@@ -147,7 +147,7 @@ def check_record_count(count: int) -> None:
     if count > HTTP_RECORDS_MAX:
         raise InvalidInput(
             f"a request may have {HTTP_RECORDS_MAX} records, not {count}; send less at a time, or lines of JSON as"
-            " application/x-ndjson, which may go on without end",
+            " application/x-ndjson, which has no size limit",
             "records",
         )
 

@@ -215,4 +215,4 @@ class ObjectSplitter:
 
 
 def _not_an_object(data: bytes) -> InvalidInput:
-    return InvalidInput(f"where a JSON object should begin stands {data[:20].decode('utf-8', 'backslashreplace')!r}")
+    return InvalidInput(f"expected a JSON object, found {data[:20].decode('utf-8', 'backslashreplace')!r}")

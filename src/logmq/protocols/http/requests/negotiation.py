@@ -17,7 +17,7 @@ def wanted_type(request: Request, offered: Sequence[str]) -> str:
     ranges = [_parse(part) for part in accept.split(",") if part.strip()]
     liking, _, best = max((_liking(ranges, kind), -number, kind) for number, kind in enumerate(offered))
     if liking == 0:
-        raise NotAcceptable(f"this can be given as {', '.join(offered)}, not as {accept[:80]}")
+        raise NotAcceptable(f"this is available as {', '.join(offered)}, not as {accept[:80]}")
     return best
 
 

@@ -27,7 +27,7 @@ class Segment(Convertor[str]):
         try:
             return unquote(value, errors="strict")
         except UnicodeDecodeError:
-            raise InvalidInput(f"{value[:80]!r} in the path is no UTF-8 when it is decoded") from None
+            raise InvalidInput(f"{value[:80]!r} in the path does not decode to UTF-8") from None
 
     def to_string(self, value: str) -> str:
         """The text as a part of a path."""

@@ -21,14 +21,14 @@ def embedded(given: Raw, kind: Embedding, name: str) -> bytes | None:
     if kind == "JSON":
         return text
     if not text.startswith(b'"'):
-        raise InvalidInput(f"{name} is no {'base64' if kind == 'BINARY' else 'string'}", name)
+        raise InvalidInput(f"{name} is not {'base64' if kind == 'BINARY' else 'a string'}", name)
     string = _STRING.decode(text)
     if kind == "STRING":
         return string.encode()
     try:
         return binascii.a2b_base64(string, strict_mode=True)
     except (binascii.Error, ValueError):
-        raise InvalidInput(f"{name} is no base64", name) from None
+        raise InvalidInput(f"{name} is not base64", name) from None
 
 
 _STRING = msgspec.json.Decoder(str)

@@ -108,20 +108,20 @@ def _check_alterable(resource: Any, context: Context, alteration: Alteration) ->
         if not resource.configs or not all(map(alteration.is_reset, resource.configs)):
             raise ApiError(
                 ErrorCode.invalid_request,
-                "The broker's settings stand in its flags, environment and file and change with a restart.",
+                "The broker's settings come from its flags, environment and file, and change only with a restart.",
             )
     elif resource.resource_type not in {Resource.TOPIC, Resource.GROUP}:
         raise unknown_resource(resource.resource_type)
     names = repeated(config.name for config in resource.configs)
     if names:
         keys = shown(", ".join(sorted(names)))
-        raise ApiError(ErrorCode.invalid_request, f"Error due to duplicate config keys: {keys}")
+        raise ApiError(ErrorCode.invalid_request, f"These settings appear more than once: {keys}")
 
 
 def _replaced(resource: Any, own: Iterable[str]) -> Changes:
     missing = [config.name for config in resource.configs if config.value is None]
     if missing:
-        raise ApiError(ErrorCode.invalid_config, f"Null value not supported for: {shown(', '.join(missing))}")
+        raise ApiError(ErrorCode.invalid_config, f"These settings need a value: {shown(', '.join(missing))}")
     given = {config.name: config.value for config in resource.configs}
     return {**dict.fromkeys(own), **given}
 

@@ -49,9 +49,9 @@ def _one(partition: TopicPartition, replicas: tuple[int, ...] | None, context: C
 def _check(partition: TopicPartition, replicas: tuple[int, ...] | None, context: Context) -> None:
     """Check that a partition is assigned to its leader alone. Raises: ApiError."""
     if replicas is None:
-        raise ApiError(ErrorCode.no_reassignment_in_progress, "No partition reassignment is in progress.")
+        raise ApiError(ErrorCode.no_reassignment_in_progress, "The partition is not being moved.")
     leader_id = context.leader_id(partition)
     if len(replicas) != 1 or replicas[0] != leader_id:
         raise ApiError(
-            ErrorCode.invalid_replica_assignment, f"A partition is with one broker, its leader, which is {leader_id}."
+            ErrorCode.invalid_replica_assignment, f"A partition has one replica, on its leader, which is {leader_id}."
         )

@@ -16,13 +16,13 @@ from logmq.turns import in_turns
 
 async def handle(request: Any, context: Context) -> Fields:
     """Store the rules; each result says whether its rule is stored. Durability: stored when this returns."""
-    judged = [_rule_or_error(creation) async for creation in in_turns(request.creations)]
+    parsed = [_rule_or_error(creation) async for creation in in_turns(request.creations)]
     try:
         check_enforced(context)
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
     except LogMQError as error:
-        return _response([failure(error)] * len(judged))
-    rules = [each for each in judged if isinstance(each, Rule)]
+        return _response([failure(error)] * len(parsed))
+    rules = [each for each in parsed if isinstance(each, Rule)]
     failed: dict[Rule, Fields] = {}
     try:
         await context.security.rules.add(rules)
@@ -32,7 +32,7 @@ async def handle(request: Any, context: Context) -> Fields:
     return _response(
         [
             {"rule": f"add {each}", **failed.get(each, SUCCESS)} if isinstance(each, Rule) else failure(each)
-            for each in judged
+            for each in parsed
         ]
     )
 

@@ -54,7 +54,7 @@ def _check(wanted: Any, context: Context) -> None:
     if wanted.count < before:
         raise ApiError(
             ErrorCode.invalid_partitions,
-            f"The topic {topic.name} currently has {before} partition(s); {wanted.count} would not be an increase.",
+            f"The topic {topic.name} has {before} partition(s), and cannot shrink to {wanted.count}.",
         )
     if wanted.count > PARTITION_COUNT_MAX:
         raise InvalidPartitionCount(wanted.count, f"a topic has 1 to {PARTITION_COUNT_MAX} partitions")

@@ -68,7 +68,7 @@ def _refused(wanted: Any, error: LogMQError) -> Fields:
 def _overrides(wanted: Any) -> dict[str, str]:
     missing = [config.name for config in wanted.configs if config.value is None]
     if missing:
-        raise ApiError(ErrorCode.invalid_config, f"Null value not supported for topic configs: {', '.join(missing)}")
+        raise ApiError(ErrorCode.invalid_config, f"These settings need a value: {', '.join(missing)}")
     return {config.name: config.value for config in wanted.configs}
 
 
@@ -79,18 +79,18 @@ def _partition_count(wanted: Any, context: Context) -> int | None:
     if wanted.replication_factor == 0 or wanted.replication_factor < DEFAULT:
         raise ApiError(
             ErrorCode.invalid_replication_factor,
-            "Replication factor must be larger than 0, or -1 to use the default value.",
+            "Use a replication factor of 1 or more, or -1 for the default.",
         )
     # In a cluster the object store replicates. The factor has no effect, but many programs ask for 3.
     if wanted.replication_factor > (broker_count := len(context.nodes)):
         raise ApiError(
             ErrorCode.invalid_replication_factor,
-            f"Unable to replicate the partition {wanted.replication_factor} time(s): brokers: {broker_count}.",
+            f"The replication factor {wanted.replication_factor} exceeds the number of brokers, {broker_count}.",
         )
     if wanted.num_partitions == 0 or wanted.num_partitions < DEFAULT:
         raise ApiError(
             ErrorCode.invalid_partitions,
-            "Number of partitions must be larger than 0, or -1 to use the default value.",
+            "Use 1 or more partitions, or -1 for the default.",
         )
     return None if wanted.num_partitions == DEFAULT else int(wanted.num_partitions)
 
@@ -99,13 +99,11 @@ def _assigned_count(wanted: Any, context: Context) -> int:
     if wanted.replication_factor != DEFAULT or wanted.num_partitions != DEFAULT:
         raise ApiError(
             ErrorCode.invalid_request,
-            "A manual partition assignment was specified: partition count and replication factor must be -1.",
+            "With assignments, partition count and replication factor must be -1.",
         )
     indexes = sorted(one.partition_index for one in wanted.assignments)
     if indexes != list(range(len(indexes))):
-        raise ApiError(
-            ErrorCode.invalid_replica_assignment, "Assigned partitions should be consecutive 0-based integers."
-        )
+        raise ApiError(ErrorCode.invalid_replica_assignment, "Number the assigned partitions from 0, without gaps.")
     for one in wanted.assignments:
         check_assignment(one.broker_ids, context)
     return len(indexes)

@@ -22,24 +22,24 @@ from logmq.turns import in_turns
 
 async def handle(request: Any, context: Context) -> Fields:
     """Return the deleted rules by filter; an invalid filter has an error. Durability: deleted when this returns."""
-    judged = [_rule_or_error(wanted, number) async for number, wanted in in_turns(enumerate(request.filters))]
+    parsed = [_rule_or_error(wanted, number) async for number, wanted in in_turns(enumerate(request.filters))]
     rules = context.security.rules
     try:
         check_enforced(context)
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
     except LogMQError as error:
-        return _response([_refused(error)] * len(judged))
+        return _response([_refused(error)] * len(parsed))
     matching = [
         rules.matching(each) if isinstance(each, RuleFilter) else []
-        async for each in in_turns(judged, TURN_FILTER_COUNT)
+        async for each in in_turns(parsed, TURN_FILTER_COUNT)
     ]
     failed: dict[Rule, Fields] = {}
     try:
-        await rules.remove([each for each in judged if isinstance(each, RuleFilter)])
+        await rules.remove([each for each in parsed if isinstance(each, RuleFilter)])
     except LogMQError as error:
         # Many rules are deleted in steps: those of the steps before the error are gone.
         failed = dict.fromkeys(rules.matching(), failure(error))
-    results = zip(judged, matching, strict=True)
+    results = zip(parsed, matching, strict=True)
 
     @cache  # each filter may match every rule
     def shown(rule: Rule) -> Fields:

@@ -41,7 +41,7 @@ async def _trim(partition: TopicPartition, offset: int, context: Context) -> int
     context.access.require(Operation.DELETE, ResourceType.TOPIC, partition.topic)
     topic = context.broker.check_producible(partition, keyed=True)
     if topic.settings.cleanup_policy == "compact":
-        raise ApiError(ErrorCode.policy_violation, "cleanup.policy does not allow to delete records")
+        raise ApiError(ErrorCode.policy_violation, "cleanup.policy does not allow deleting records")
     context.broker.check_leader(partition)
     bounds = context.broker.records.bounds(partition)
     end = bounds.high_watermark

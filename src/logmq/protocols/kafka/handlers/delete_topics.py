@@ -32,7 +32,7 @@ async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context)
         if twice:
             raise ApiError(ErrorCode.invalid_request, "Duplicate topic name or id.")
         if name is not None and wanted_id != NO_ID:
-            raise ApiError(ErrorCode.invalid_request, "You may not specify both topic name and topic id.")
+            raise ApiError(ErrorCode.invalid_request, "Give the topic's name or its id, not both.")
         if name is None:
             name = _named(wanted_id, context)
         context.access.require(Operation.DELETE, ResourceType.TOPIC, name)
@@ -48,5 +48,5 @@ async def _one(name: str | None, wanted_id: UUID, twice: bool, context: Context)
 def _named(wanted_id: UUID, context: Context) -> str:
     name = TopicNames(context.broker).find(wanted_id)
     if name is None:
-        raise ApiError(ErrorCode.unknown_topic_id, "This server does not host this topic ID.")
+        raise ApiError(ErrorCode.unknown_topic_id, "No topic has this id.")
     return name

@@ -60,7 +60,7 @@ def check_broker(name: str, context: Context) -> None:
     """Check that a resource's name is this broker's id, or empty for the defaults of all brokers. Raises: ApiError."""
     ours = context.node.node_id
     if name not in {"", str(ours)}:
-        raise ApiError(ErrorCode.invalid_request, f"Unexpected broker id, expected {ours} but received {name!r}.")
+        raise ApiError(ErrorCode.invalid_request, f"This is broker {ours}, not {name!r}.")
 
 
 def unknown_resource(kind: int) -> ApiError:

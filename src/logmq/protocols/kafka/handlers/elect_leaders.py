@@ -37,4 +37,4 @@ def _result(partition: TopicPartition, context: Context) -> Fields:
         context.broker.topics.check_partition(partition)
     except LogMQError as error:
         return failure(error)
-    return failure(ApiError(ErrorCode.election_not_needed, "Leader election not needed for topic partition."))
+    return failure(ApiError(ErrorCode.election_not_needed, "The partition has its preferred leader already."))

@@ -43,9 +43,11 @@ def _of_group(resource: Any, _own: Mapping[str, int]) -> Changes:
     """The new values of a group's settings, none of which is a list. Raises: ApiError."""
     for config in resource.configs:
         if config.config_operation not in {ConfigOperation.SET, ConfigOperation.DELETE}:
-            raise ApiError(ErrorCode.invalid_config, f"{shown(config.name)} is no list: only set or delete it.")
+            raise ApiError(
+                ErrorCode.invalid_config, f"{shown(config.name)} is not a list: it can only be set or deleted."
+            )
         if config.config_operation == ConfigOperation.SET and config.value is None:
-            raise ApiError(ErrorCode.invalid_config, f"Null value not supported for: {shown(config.name)}")
+            raise ApiError(ErrorCode.invalid_config, f"These settings need a value: {shown(config.name)}")
     return {config.name: None if _is_reset(config) else str(config.value) for config in resource.configs}
 
 
@@ -65,12 +67,12 @@ def _new_value(config: Any, topic: Topic, context: Context) -> str | None:
     if operation not in tuple(ConfigOperation):
         raise ApiError(ErrorCode.invalid_request, f"Unknown operation {operation} for {config.name}.")
     if value is None:
-        raise ApiError(ErrorCode.invalid_config, f"Null value not supported for: {config.name}")
+        raise ApiError(ErrorCode.invalid_config, f"These settings need a value: {config.name}")
     if operation == ConfigOperation.SET:
         return str(value)
     if TOPIC_CONFIGS[config.name].type is not Type.LIST:
         name = ConfigOperation(operation).name
-        raise ApiError(ErrorCode.invalid_config, f"Can't {name} to key {config.name} because its type is not LIST.")
+        raise ApiError(ErrorCode.invalid_config, f"{name} needs a list, and {config.name} is not one.")
     words = _words(value_of(topic, config.name, context.config))
     given = _words(value)
     if operation == ConfigOperation.APPEND:

@@ -13,10 +13,10 @@ _SYSTEM_WORDS = re.compile(r'message: "([^"]+)"')
 _DUMP = "\n\nDebug source"
 
 _NO_BUCKET = "there is no such bucket: make it, or correct --objects"
-_DENIED = "this is not allowed to these credentials: let them read, write, list and delete there"
+_DENIED = "these credentials are not allowed to do this: let them read, write, list and delete there"
 _EXPIRED = "the credentials have expired: give the broker new ones and start it again"
-_UNKNOWN_KEY = "these credentials are not known there: check AWS_ACCESS_KEY_ID and AWS_ENDPOINT, or their like"
-_WRONG_SECRET = "the secret does not belong to the key: check AWS_SECRET_ACCESS_KEY, or its like"
+_UNKNOWN_KEY = "these credentials are not known there: check AWS_ACCESS_KEY_ID and AWS_ENDPOINT, or their equivalents"
+_WRONG_SECRET = "the secret does not belong to the key: check AWS_SECRET_ACCESS_KEY, or its equivalent"
 _WRONG_REGION = "the bucket is in another region: set AWS_REGION"
 _NO_CREDENTIALS = (
     "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or run where the machine has a role"

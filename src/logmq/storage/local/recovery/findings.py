@@ -31,7 +31,7 @@ def recovery_summary(report: Report) -> str:
         (report.found_bytes, f"{_count(sum(report.found_bytes.values()), 'byte')} found that only the logs had"),
         (report.repaired_indexes, f"indexes repaired: {len(report.repaired_indexes)}"),
         (report.mended_journals, f"{_count(len(report.mended_journals), 'journal header')} mended"),
-        (report.checkpoint_damaged, "the checkpoint was damaged and made anew"),
+        (report.checkpoint_damaged, "the checkpoint was damaged and has been rebuilt"),
         (report.missing_commits, f"{len(report.missing_commits)} COMMITS LOST from the journal"),
         (aside, f"{_count(sum(aside.values()), 'byte')} SET ASIDE in *.torn files: look at them, then delete them"),
         (report.damaged, f"{len(report.damaged)} DAMAGED RANGES, see the log"),
@@ -80,7 +80,7 @@ def report_recovery(report: Report) -> None:
     for name, size in report.found_bytes.items():
         _log.warning("found records that only the log had", extra={"file": name, "bytes": size})
     for name, size in report.set_aside.items():
-        _log.error("set bytes aside that may be records or not", extra={"file": name, "bytes": size})
+        _log.error("set aside bytes that may or may not be records", extra={"file": name, "bytes": size})
     for name in report.mended_journals:
         _log.warning("mended a damaged journal header", extra={"file": name})
     for name in report.repaired_indexes:

@@ -33,6 +33,10 @@ class Owner(Protocol):
         """Make all bytes durable, and let go of the descriptor."""
         ...
 
+    def close(self) -> None:
+        """Let go of the descriptor for good."""
+        ...
+
 
 class Descriptor(int):
     """An open descriptor. It is closed when the last reference to it goes, so never during a call that was given it."""
@@ -78,6 +82,12 @@ class Descriptors:
                 fd = fcntl.fcntl(0, fcntl.F_DUPFD_CLOEXEC, 3)
                 os.close(0)
             return Descriptor(fd, owner, self._owners)
+
+    def close(self) -> None:
+        """Close all files that have one."""
+        for one in list(self._owners.values()):
+            if (owner := one()) is not None:
+                owner.close()
 
     def _free_some(self) -> bool:
         """Let files give back their descriptors; returns False if none has one."""

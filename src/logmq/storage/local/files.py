@@ -371,7 +371,8 @@ class Directory:
         return found.f_blocks * found.f_frsize
 
     def close(self) -> None:
-        """Release the directory for other processes."""
+        """Close its files, and release the directory for other processes."""
+        self._descriptors.close()
         os.close(self._fd)
 
 

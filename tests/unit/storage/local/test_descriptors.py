@@ -43,6 +43,16 @@ def test_files_in_use_share_the_descriptors(directory: Directory) -> None:
     assert [file.read_at(0, 100) for file in files] == [b"%4d" % number * 2 for number in range(40)]
 
 
+def test_a_closed_directory_holds_no_descriptors(tmp_path: Path) -> None:
+    """A program that opens many brokers, one after another, does not depend on the garbage collector for them."""
+    directory = Directory(tmp_path)
+    files = [directory.create(f"f{number}") for number in range(3)]
+    directory.close()
+    assert open_count(directory) == 0
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        files[0].size()
+
+
 def test_unsynced_bytes_are_synced_before_their_file_is_closed(
     directory: Directory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

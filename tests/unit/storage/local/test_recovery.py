@@ -231,6 +231,20 @@ def test_segments_whose_commits_cannot_be_read_stay() -> None:
             log.read(base, 100, may_wait=True)
 
 
+def test_empty_messages_of_a_lost_commit_keep_their_offsets() -> None:
+    """They are zeros, as after a power cut. If they were cut, later messages would get their offsets."""
+    machine = Machine(A, B)
+    machine.put(A, b"a")
+    lost = machine.session.journal.used_size
+    machine.put(A, b"", b"")
+    machine.put(B, b"x")
+    machine.disk.flip("journal.1", (lost + 7) // 8 * 8, 0)
+    machine.recover(machine.disk.kill())
+    report = machine.session.report
+    assert (report.missing_commits, report.cut_bytes) == ([2], {})
+    assert [(one.first_offset, one.next_offset) for one in report.damaged] == [(5, 13)]
+
+
 def test_without_a_checkpoint_only_what_indexes_vouch_for_is_believed() -> None:
     """A closed segment that no checkpoint covers may be torn. If the checkpoint is damaged too, the segment is written
     again from the journal, even if another one follows."""

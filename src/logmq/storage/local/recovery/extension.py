@@ -141,12 +141,12 @@ class Extension:
         """Move the bytes from the log's end up to position `size` of its last segment to a file beside it.
 
         Zeros are cut, as nothing was ever written there, unless the bytes are `known` to have been written.
-        If they may be records after all, or without room for that file, they stay, and reading them up to `next_offset`
-        fails. Durability: the file survives a power cut before the log is cut.
+        If they may be records after all, even empty ones, or without room for that file, they stay, and reading them up
+        to `next_offset` fails. Durability: the file survives a power cut before the log is cut.
         """
         segment, position = log.segments[-1], log.tail.position
         file = log.dirty[segment] = segment.file
-        if not known and _zeros_from(file, position, size) == position:
+        if not known and not self._is_doubtful(log) and _zeros_from(file, position, size) == position:
             self.cut(log, size)
             return
         if next_offset is None:

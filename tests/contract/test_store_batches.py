@@ -8,7 +8,7 @@ import pytest
 from tests.batches import with_producer
 from tests.contract.stores import BACKENDS, Backend, Bench, SimulatedBackend, make_backend
 
-from logmq.errors import LogMQError, OutOfOrderSequence, ProducerFenced
+from logmq.errors import LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
 from logmq.model import Format, TopicPartition
 from logmq.records import batches
 from logmq.records.records import Record, decode, encode
@@ -85,6 +85,15 @@ async def test_gaps_and_old_epochs_are_refused(backend: Backend, bench: Bench) -
         assert isinstance(await put(store, batch(1, producer=ProducerBatch(7, 2, 3, 1))), OutOfOrderSequence)
         assert isinstance(await put(store, batch(1, producer=ProducerBatch(7, 2, 0, 1))), Appended)
         assert await offsets(store) == list(range(4))
+
+
+async def test_an_unknown_producer_repeats_a_batch_that_is_not_its_first(backend: Backend, bench: Bench) -> None:
+    """Its first batch may have been refused, and gets the chance to come before. If it has none, it goes on."""
+    first, second = (batch(1, producer=ProducerBatch(7, 0, sequence, 1)) for sequence in (0, 1))
+    forgotten = [batch(1, producer=ProducerBatch(8, 0, sequence, 1)) for sequence in (40, 41)]
+    async with backend.open(bench) as store:
+        assert [type(result) for result in await store.append([second, *forgotten])] == [Throttled] * 3
+        assert [result.first_offset for result in await store.append([first, second, *forgotten])] == [0, 1, 2, 3]
 
 
 async def test_a_refused_append_leaves_no_trace_of_its_producer(bench: Bench) -> None:

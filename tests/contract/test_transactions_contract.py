@@ -10,7 +10,7 @@ from tests.contract.stores import BACKENDS, Backend, Bench, SimulatedBackend, ma
 from tests.contract.transactions import T0, data, marker, part
 
 from logmq.config import DAY, Config
-from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced
+from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
 from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition
 from logmq.records import batches
 from logmq.records.records import decode
@@ -167,6 +167,7 @@ async def test_a_marker_without_a_transaction_ends_nothing(backend: Backend, ben
     async with backend.open(bench) as store:
         await put(store, data("a"), marker(7, Role.ABORT, epoch=3), marker(7, Role.ABORT, epoch=3))
         assert await refusal(store, part(7, 0, "x", epoch=2)) is ProducerFenced
+        assert await refusal(store, part(7, 5, "b", epoch=3)) is Throttled
         await put(store, part(7, 5, "b", epoch=3))
         assert await seen(store) == ["a"]
         assert store.aborted(T0, 0, 100) == []

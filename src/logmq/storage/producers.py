@@ -3,6 +3,10 @@
 A producer numbers its records. Its next batch must continue where the last one ended; if it repeats one of the last
 few, the reply has the offsets from the first time. Sequences have 31 bits and wrap around. Source: KIP-98, KIP-360.
 
+A producer that the log does not know begins with sequence 0, unless it was forgotten, or its topic was created again.
+But a higher sequence can also have overtaken a first batch that was refused, as during a change of leaders; storing it
+would lose the earlier records. So such a batch is only taken when it comes again: clients repeat batches in order.
+
 The markers that end transactions have no sequence. They are remembered among the batches, so that a producer whose
 transactions are all ended from elsewhere is fenced and not forgotten. One that arrives twice, or late, must not end the
 next transaction: the number of the producer's last decision tells.
@@ -16,19 +20,23 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
-from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced
+from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
 from logmq.storage.engine import ActiveProducer, Appended, ProducerBatch, Role
 from logmq.storage.transactions import Transactions, Undecided
 
 BATCHES_REMEMBERED = 5
 """As many as a producer may have in flight (max.in.flight.requests.per.connection with idempotence)."""
 
+_STRANGERS_MAX = 1_000
+"""Unknown producers that are asked to repeat a batch at a time. The batches of further ones are taken at once."""
+_REPEAT_AFTER_MS = 100
+
 _SEQUENCE_MASK = 0x7FFFFFFF
 _PART = int(Role.PART)
 _NONE = -1
 """The base sequence of a marker; and its last sequence if its epoch has no batch yet, so that the first one has 0."""
 _ANY = -2
-"""The last sequence of a marker before which nothing is known of its producer: any may follow."""
+"""The last sequence of a marker before which nothing is known of its producer: none is expected."""
 
 _NO_DECISIONS: Mapping[int, int] = {}
 
@@ -71,10 +79,12 @@ class Before(NamedTuple):
 class Producers:
     """The producers of one log, by id, and their transactions. Belongs to the committing thread."""
 
-    __slots__ = ("_by_id", "transactions")
+    __slots__ = ("_by_id", "_strangers", "transactions")
 
     def __init__(self) -> None:
         self._by_id: dict[int, Producer] = {}
+        self._strangers: dict[int, deque[ProducerBatch]] = {}
+        """The batches that unknown producers were asked to repeat. After a restart they are asked once more."""
         self.transactions: Transactions | None = None
         """None as long as the log has none."""
 
@@ -137,7 +147,7 @@ class Producers:
         """None if the batch may be stored; its place if it is stored already; an error if it must not be."""
         producer = self._by_id.get(batch.producer_id)
         if producer is None:
-            return None  # unknown or forgotten: it may start with any sequence
+            return self._check_first(batch)
         if batch.epoch < producer.epoch:
             return ProducerFenced(batch.producer_id, batch.epoch, producer.epoch)
         if batch.role > _PART:
@@ -148,14 +158,25 @@ class Producers:
             if (known.base_sequence, known.last_sequence) == (batch.base_sequence, _last_sequence(batch)):
                 return known.appended
         if not producer.batches or producer.batches[-1].last_sequence == _ANY:
-            return None
+            return self._check_first(batch)
         expected = (producer.batches[-1].last_sequence + 1) & _SEQUENCE_MASK
         if batch.base_sequence != expected:
             return OutOfOrderSequence(batch.producer_id, batch.base_sequence, expected)
         return None
 
+    def _check_first(self, batch: ProducerBatch) -> Throttled | None:
+        """The same for a producer of which no sequence is known."""
+        refused = self._strangers.get(batch.producer_id)
+        if batch.base_sequence <= 0 or (batch in refused if refused else len(self._strangers) >= _STRANGERS_MAX):
+            return None
+        self._strangers.setdefault(batch.producer_id, deque(maxlen=2 * BATCHES_REMEMBERED)).append(batch)
+        reason = f"producer {batch.producer_id} begins with sequence {batch.base_sequence}, so earlier ones may follow"
+        return Throttled(reason, _REPEAT_AFTER_MS)
+
     def add(self, batch: ProducerBatch, appended: Appended) -> None:
         """Remember a batch that was stored."""
+        if self._strangers:
+            self._strangers.pop(batch.producer_id, None)
         producer = before = self._by_id.get(batch.producer_id)
         if producer is None or producer.epoch != batch.epoch:
             producer = self._by_id[batch.producer_id] = Producer(batch.epoch)

@@ -8,6 +8,7 @@ from tests.batches import with_producer
 from tests.contract.stores import Bench, SimulatedBackend
 
 from logmq.config import DAY
+from logmq.errors import Throttled
 from logmq.model import Format, TopicPartition
 from logmq.records.records import Record, encode
 from logmq.storage.engine import Append, Appended, AppendResult, ProducerBatch
@@ -85,4 +86,5 @@ async def test_a_plain_log_knows_nobody_after_a_start() -> None:
         await store.maintain()
         assert places == [0, 0, 5]
     async with backend.open(bench) as store:
+        assert isinstance((await store.append([framed(4)]))[0], Throttled)
         assert first_offset(await store.append([framed(4)])) == 10

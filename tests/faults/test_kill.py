@@ -40,11 +40,12 @@ def test_a_thousand_kills_lose_nothing(tmp_path: Path, seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_broker_that_stores_batches_twice_is_found(tmp_path: Path) -> None:
-    """If a broker stores a repeated batch of an idempotent producer, the history of fifteen rounds shows it."""
+    """If a broker stores a repeated batch of an idempotent producer, a history shows it. That takes a kill between
+    a commit and its answer, which fifteen rounds may lack."""
     planted = tmp_path / "planted"
     planted.mkdir()
     (planted / "sitecustomize.py").write_text(PLANTED)
-    campaign = Campaign(tmp_path / "data", 5, Kill(), kafka=True, variables={"PYTHONPATH": str(planted)})
     with pytest.raises(AnomaliesFound) as found:
-        campaign.run(15)
+        for seed in range(5, 10):
+            Campaign(tmp_path / str(seed), seed, Kill(), kafka=True, variables={"PYTHONPATH": str(planted)}).run(15)
     assert Kind.DUPLICATED in found.value.kinds

@@ -59,7 +59,7 @@ def test_a_million_bytes(kafka: Driver, topic_name: str) -> None:
     """Messages just below the limit of one MiB, of bytes that do not compress."""
     words = random.Random(1)
     sent = [Message(words.randbytes(1_000_000).replace(b"\n", b" ")) for _ in range(3)]
-    kafka.produce(topic_name, sent)
+    kafka.produce(topic_name, sent, idempotent=True)  # otherwise the order is lost if a cluster refuses the first
     assert [message.content() for message in kafka.consume(topic_name, 3)] == sent
 
 

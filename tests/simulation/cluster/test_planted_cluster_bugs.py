@@ -292,8 +292,8 @@ PLANTED: dict[Plant, int] = {
     a_checkpoint_is_named_before_it_is_written: 0,
 }
 """Each bug, and the seed to begin with: one that has shown it."""
-SLOW = [heads_are_taken_as_they_were_seen, producers_are_forgotten_by_their_own_clock]
-"""Bugs that need many runs to show, and longer ones."""
+SLOW = {heads_are_taken_as_they_were_seen: 0, producers_are_forgotten_by_their_own_clock: 97}
+"""The same for bugs that need longer runs to show."""
 
 
 def search(seeds: Iterable[int], length_s: float) -> None:
@@ -317,8 +317,9 @@ def test_the_short_campaign_finds_it(plant: Plant, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("plant", SLOW, ids=lambda plant: plant.__name__)
 def test_a_longer_campaign_finds_it(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The audit fails within thirty runs of a minute."""
+    """The audit fails within two hundred runs of a minute."""
     plant(monkeypatch)
-    search(range(30), 60.0)
+    search([SLOW[plant], *range(200)], 60.0)

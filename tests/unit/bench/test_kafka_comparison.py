@@ -130,6 +130,7 @@ def test_batches(size: int, count: int) -> None:
     assert {len(record.value or b"") for record in decode(made, 1 << 22)} == {size}
 
 
+@pytest.mark.skipif(not hasattr(os, "fdatasync"), reason="the comparison runs on Linux")
 def test_the_bare_loop_writes_what_it_acknowledges(tmp_path: Path) -> None:
     """Each Produce request is answered without an error, and is in the file."""
     asked = [produce("bench-100", 100), produce("bench-1024", 1024)]

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 from bench import page_cache
+
+pytestmark = pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="only Linux fills its page cache this way")
 
 MIB = 1 << 20
 

@@ -1,4 +1,4 @@
-"""Short pauses of the garbage collector.
+"""Short pauses of the garbage collector, and freed memory that stays for the next request.
 
 Nobody is served while Python looks for garbage in reference cycles, and a full collection looks at every object: 0.15 s
 for 10,000 partitions. So when one has taken long, its survivors are kept away from the next ones. Reference counts free
@@ -22,6 +22,7 @@ _LONG_S = 0.01
 _INTERVAL_S = 60.0
 _GROWN_COUNT = 500_000
 """Objects kept, some 50 MB, that do not justify a long pause."""
+_FREED_SIZE = 2 << 20
 
 
 class Pauses:
@@ -49,6 +50,14 @@ def shorten_pauses() -> None:
     gc.enable()
     if _PAUSES not in gc.callbacks:  # another broker may have run in this process
         gc.callbacks.append(_PAUSES)
+
+
+def keep_freed_memory() -> None:
+    """Keep glibc from returning the buffers of each large request to the system, to fault them in again for the next.
+
+    It keeps up to twice the size of the largest block that was ever freed (mallopt(3)). This one is never touched.
+    """
+    bytes(_FREED_SIZE)
 
 
 async def collect_when_grown(sleep: Callable[[float], Awaitable[object]] = asyncio.sleep) -> None:

@@ -12,7 +12,7 @@ from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
 from logmq.server.banner import banner_lines
 from logmq.server.descriptors import raise_descriptor_limit, with_connections_that_fit
-from logmq.server.garbage import collect_when_grown, shorten_pauses
+from logmq.server.garbage import collect_when_grown, keep_freed_memory, shorten_pauses
 from logmq.server.host import Started
 from logmq.storage.engine import LogStore
 
@@ -51,6 +51,7 @@ class OwnProcess:
         for line in banner_lines(started.config, started.addresses, started.facts, started.start_s):
             print(line, file=sys.stderr, flush=True)  # noqa: T201
         shorten_pauses()
+        keep_freed_memory()
         stack.callback(asyncio.create_task(collect_when_grown()).cancel)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import os
 from collections.abc import Callable
@@ -52,13 +53,16 @@ def run(target: Target, count: int, seed: int, *, first: int = 0) -> Result:
     """
     mutator, began, before = Mutator(target, seed), process_time(), 0
     warm = first + count // _WARM_PART // _REOPENED_EVERY * _REOPENED_EVERY
+    late: list[int] = []
     for start in range(first, first + count, _REOPENED_EVERY):
         if start == warm:
             before = _memory_bytes()
         with target.opened() as feed:
             for number in range(start, min(start + _REOPENED_EVERY, first + count)):
                 _give(feed, mutator.input(number), target, seed, number)
-    growth = _memory_bytes() - before if warm > first else 0
+        if warm > first and start + _REOPENED_EVERY > first + count - count // _WARM_PART:
+            late.append(_memory_bytes())
+    growth = min(late) - before if late else 0  # the least, as one large request leaves 50 MB behind for a while
     assert growth < _GROWTH_MAX, f"{target.name} keeps memory: {growth / 1e6:.1f} MB more than after {warm - first:,}"
     return Result(target.name, count, seed, process_time() - began, growth)
 
@@ -75,6 +79,8 @@ def _give(feed: Callable[[bytes], None], data: bytes, target: Target, seed: int,
 
 
 def _memory_bytes() -> int:
+    """Without what glibc keeps of freed memory."""
     gc.collect()
+    getattr(ctypes.CDLL(None), "malloc_trim", int)(0)
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")

@@ -178,6 +178,7 @@ def test_a_leader_whose_way_to_etcd_is_cut(nodes: EtcdNodes, brokers: Brokers) -
         with KafkaLoad(brokers.servers) as load:
             for _ in range(4):
                 load.await_more(50)
+                time.sleep(1)  # for the lease to be renewed, or two cuts would count as one
                 proxy.cut()
                 time.sleep(2)
                 proxy.mend()

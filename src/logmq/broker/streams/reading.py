@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
+from logmq.broker.consuming.reading import read as read_chunk
 from logmq.broker.consuming.records import records_in
 from logmq.broker.streams.refusals import OffsetGone
 from logmq.broker.streams.state import Stream
@@ -34,7 +35,7 @@ async def read(streams: Streams, stream: Stream, offset: int, size_max: int) -> 
     size, at = 0, offset - stream.row.base
     try:
         while at < records.bounds(partition).last_stable_offset and size < size_max:
-            chunk = records.read_nowait(partition, at, READ_SIZE) or await records.read(partition, at, READ_SIZE)
+            chunk = await read_chunk(streams.broker, partition, at, READ_SIZE)
             streams.topic(stream)  # it may be a new one of the same name
             found, at = records_in(topic, chunk, at, size_max=size_max - size)
             values += [record.value for record in found]

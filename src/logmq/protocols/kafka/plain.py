@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from logmq.broker.broker import Broker
+from logmq.broker.consuming.reading import read
 from logmq.errors import Damaged
 from logmq.limits import INDEX_INTERVAL, READ_SIZE
 from logmq.model import TopicPartition
@@ -132,7 +133,7 @@ async def continuation(broker: Broker, partition: TopicPartition, offset: int) -
     after it. That is the next frame; now only someone who makes offsets up commits the second byte. Raises: as
     `Records.read`.
     """
-    chunk = broker.records.read_nowait(partition, offset, 1) or await broker.records.read(partition, offset, 1)
+    chunk = await read(broker, partition, offset, 1)
     if chunk.first_offset <= offset or offset != await find_frame(broker, partition, offset) + 1:
         return offset
     return chunk.first_offset

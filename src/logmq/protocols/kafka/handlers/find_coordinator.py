@@ -29,12 +29,12 @@ async def handle(request: Any, context: Context) -> Fields:
     """Find the coordinator for one key, from version 4 on for many (KIP-699)."""
     key_type = getattr(request, "key_type", _GROUP)
     if hasattr(request, "key"):
-        return {**await _coordinator(request.key, key_type, context)}
+        return await _coordinator(request.key, key_type, context)
     found = [await _coordinator(key, key_type, context) async for key in in_turns(request.coordinator_keys)]
     return {"coordinators": found}
 
 
-async def _coordinator(key: str, key_type: int, context: Context) -> dict[str, Any]:
+async def _coordinator(key: str, key_type: int, context: Context) -> Fields:
     if key_type not in _TYPES:
         reason = f"there are no coordinators of type {key_type}"
         return {"key": key, "error_code": ErrorCode.invalid_request, "error_message": reason, **_NOWHERE}

@@ -112,6 +112,18 @@ async def test_who_never_reads_the_last_answer_is_dropped(client: Client) -> Non
     assert client.time.timer_count == 0
 
 
+async def test_who_reads_the_last_answer_slowly_gets_all(client: Client) -> None:
+    """As long as some of it goes within each timeout."""
+    client.transport.room = 1_000_000
+    await client.ask()
+    client.time.advance(10)
+    client.connection.shutdown()
+    for _ in range(10):
+        client.time.advance(TIMEOUT_S - 1)
+        client.transport.take(1)
+    assert client.transport.closed and not client.transport.aborted
+
+
 async def test_a_client_that_is_not_read_keeps_its_last_answer(client: Client) -> None:
     """Closing would reset the connection, so the broker closes its own side and reads on until the client has too."""
     await client.ask()

@@ -250,4 +250,6 @@ async def test_the_database_of_etcd_stays_flat(tmp_path: Path) -> None:
             sizes.append(int(etcd.call("maintenance/status")["dbSizeInUse"]))
         await keys.close()
         print("bytes in use:", sizes[:: len(sizes) // 12], "file:", etcd.call("maintenance/status")["dbSize"])
+    quarter = len(sizes) // 4
+    assert max(sizes[-quarter:]) < 1.5 * max(sizes[quarter : 2 * quarter]), "no larger at the end than before"
     assert max(sizes) < 20_000_000, "without compaction it would be 44 MB; the faster the machine, the more between two"

@@ -41,8 +41,9 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[BrokerPro
         post(broker, "/topics/orders/records", b'{"records": [{"key": "k", "value": {"n": 1}, "partition": 0}]}')
         assert broker.ask(b"PRODUCE lines two", b"COMMIT billing orders 1", b"COMMIT billing lines 0")[2] == b"OK"
         yield broker, schemathesis.openapi.from_url(f"http://127.0.0.1:{broker.port}/openapi.json")
-        own = [line for line in broker.output.records() if line["logger"] != "logmq.audit"]  # it has the refusals
-        assert [line for line in own if line["level"] not in {"info", "debug"}] == []
+        warnings = [line for line in broker.output.records() if line["level"] not in {"info", "debug"}]
+        refused_login = ("logmq.audit", "login")  # an invented token is one
+        assert [line for line in warnings if (line["logger"], line["message"]) != refused_login] == []
 
 
 def post(broker: BrokerProcess, path: str, body: bytes) -> None:

@@ -291,6 +291,14 @@ async def test_a_waiting_follower_holds_no_messages() -> None:
     assert kept < 1 << 19, kept
 
 
+async def test_one_timer_a_connection() -> None:
+    """A connection has one timer, however many requests it gets."""
+    session = Session()
+    for _ in range(20):
+        await session.say(b"PRODUCE t a\nCONSUME t 0\nWRITE t 1\nx\nPING\n")
+    assert session.time.timer_count == 1
+
+
 async def test_a_short_timeout_is_checked_often() -> None:
     """It is noticed at most a quarter late."""
     session = Session(config=replace(CONFIG, write_body_timeout_ms=2000))

@@ -60,7 +60,7 @@ def events_of(body: bytes, last_id: str = "") -> list[Event]:
     return found
 
 
-class KeptOutlet(Output):
+class KeptOutput(Output):
     """Takes everything; `waiting` is what it says that waits, `stuck` lets nobody go on."""
 
     __slots__ = ("aborted", "pieces", "stuck", "waiting")
@@ -119,7 +119,7 @@ async def subscribed(
     rate_max: int | None = None,
     rates: Rates | None = None,
     view: View = DEFAULT_VIEW,
-) -> AsyncIterator[tuple[KeptOutlet, Subscription]]:
+) -> AsyncIterator[tuple[KeptOutput, Subscription]]:
     """A subscriber, while it is one."""
     described = http.broker.topics.get(topic)
     wanted = Wanted(described, partition, view, rate_max, SERVER_SENT_EVENTS)
@@ -129,7 +129,7 @@ async def subscribed(
         start = Start(hub.tail(wanted), [])
     else:
         start = await at_offset(http.context, described, partition, offset)
-    output = KeptOutlet()
+    output = KeptOutput()
     session = http.context.security.session("http", "127.0.0.1")
     session.rates = rates or session.rates
     async with Subscription(http.context, session, hub, wanted, start, output) as subscription:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from starlette.requests import HTTPConnection
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
-from tests.unit.protocols.http.live_session import KeptOutlet
+from tests.unit.protocols.http.live_session import KeptOutput
 from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.limits import HTTP_LOGINS_A_USER_MAX
@@ -115,7 +115,7 @@ async def test_a_live_stream_ends(http: HttpStage, begin: Begin, finish: Finish)
     client = request("/topics/orders/stream", "", headers)
     session = context.security.session("http", "127.0.0.1")
     await authenticate(HTTPConnection(client.scope), session, context.security.authenticator, context.logins)
-    hub, topic, output = Hub(context), context.broker.topics.get("orders"), KeptOutlet()
+    hub, topic, output = Hub(context), context.broker.topics.get("orders"), KeptOutput()
     wanted = Wanted(topic, None, View(), None, SERVER_SENT_EVENTS)
     start = await at_offset(context, topic, None, "earliest")
     async with Subscription(context, session, hub, wanted, start, output) as subscription:

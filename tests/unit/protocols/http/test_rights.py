@@ -14,7 +14,7 @@ import httpx
 import pytest
 from tests.security import required_security
 from tests.unit.protocols.http.http_session import Client, running
-from tests.unit.protocols.http.live_session import KeptOutlet
+from tests.unit.protocols.http.live_session import KeptOutput
 from tests.unit.protocols.kafka.kafka_session import stage, until
 
 from logmq.broker.broker import Broker
@@ -328,7 +328,7 @@ async def test_a_live_stream_ends_with_the_right(site: Site) -> None:
     topic = context.broker.topics.get("orders")
     wanted = Wanted(topic, None, View(), None, SERVER_SENT_EVENTS)
     start = await at_offset(context, topic, None, "earliest")
-    output = KeptOutlet()
+    output = KeptOutput()
     async with (
         Subscription(context, session, hub, wanted, start, output) as subscription,
         site.client("root") as root,

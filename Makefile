@@ -44,7 +44,7 @@ test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, fiv
 	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) failed="$$failed tests" ;; esac; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-# Long tests are spread one by one: a single file has forty minutes of simulations.
+# Long tests are spread one by one: a single file has most of the simulations.
 test-long: $(VENV)/.installed-dev ## The campaigns that take long: power cuts, kill -9, bit flips, fuzzing, a soak
 	$(PYTEST) --dist worksteal -m "long or hypothesis" --hypothesis-profile=long $(PYTEST_ARGS)
 

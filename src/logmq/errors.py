@@ -12,6 +12,8 @@
     │   ├── InvalidUserName, InvalidPassword, UnknownUser, UserExists, TooManyUsers
     │   ├── InvalidTokenName, UnknownToken, TokenExists, TooManyTokens
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
+    │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
+    │   ├── UnknownJob, LockLost, JobFinished, WrongJobState
     │   └── OffsetOutOfRange
     ├── RetriableError          nothing was stored: the same request may work later
     │   ├── NotLeader           ask the leader
@@ -376,6 +378,76 @@ class InvalidTransactionTimeout(RequestError):
 
     def __init__(self, timeout_ms: int, limit_ms: int) -> None:
         super().__init__(f"transaction.timeout.ms={timeout_ms} is out of range: use 1 to {limit_ms}")
+
+
+class UnknownQueue(RequestError):
+    """The group has never taken jobs from this topic."""
+
+    def __init__(self, group: str, topic: str) -> None:
+        super().__init__(f"group {group!r} has no queue for topic {topic!r}; its first worker creates it")
+        self.group = group
+        self.topic = topic
+
+
+class TooManyQueues(RequestError):
+    """There are as many queues as allowed."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(f"queue limit reached ({limit}); delete groups that are no longer needed")
+
+
+class GroupInUse(RequestError):
+    """A group either reads logs or works on queues, not both."""
+
+    def __init__(self, group: str, kind: str) -> None:
+        use = "works on queues, so it cannot read logs" if kind == "share" else "reads logs, so it cannot take jobs"
+        super().__init__(f"group {group!r} {use}; choose another name, or delete the group")
+        self.group = group
+
+
+class InvalidJobHeader(RequestError):
+    """The due time, the delay or the deduplication id of a message is malformed."""
+
+    def __init__(self, name: str, value: bytes | None, reason: str) -> None:
+        given = "null" if value is None else shown(value[:100].decode(errors="replace"))
+        super().__init__(f"header {name} cannot be {given}: {reason}")
+        self.name = name
+
+
+class InvalidJobId(RequestError):
+    """The text is not the id of a job, or not a receipt."""
+
+    def __init__(self, text: str, expected: str) -> None:
+        super().__init__(f"{shown(text)} is not {expected}")
+
+
+class InvalidJobRequest(RequestError):
+    """An argument of an operation on a queue is out of range, or the group does not allow the operation."""
+
+
+class UnknownJob(RequestError):
+    """The job does not exist, or has never been handed out."""
+
+
+class LockLost(RequestError):
+    """The worker no longer holds the job, so its acknowledgement has no effect."""
+
+    def __init__(self, job: str, consequence: str) -> None:
+        super().__init__(f"the lock on {job} has expired or was released, and {consequence}")
+
+
+class JobFinished(RequestError):
+    """The job is done, or was cancelled."""
+
+    def __init__(self, job: str) -> None:
+        super().__init__(f"{job} is already finished")
+
+
+class WrongJobState(RequestError):
+    """The job cannot be retried or cancelled in its current state."""
+
+    def __init__(self, job: str, state: str, action: str) -> None:
+        super().__init__(f"{job} is {state}, so it cannot be {action}")
 
 
 class RetriableError(LogMQError):

@@ -49,6 +49,69 @@ spread evenly; few, since a partition has to be read when its leader changes."""
 GROUP_LOAD_RETRY_S = 1.0
 """Time between two attempts to load the groups of a partition that this broker has begun to lead."""
 
+# -- queues ------------------------------------------------------------------------------------------------------------
+
+QUEUE_COUNT_MAX = 10_000
+"""Queues, one for each group and topic. Each follows its topic with a task, and has an entry in Meta."""
+
+QUEUE_READ_AHEAD_COUNT = 100_000
+"""Ready jobs that a queue keeps in memory, at 18 bytes each. The rest of a backlog stays in the topic until needed."""
+
+QUEUE_CACHE_SIZE = 8 * MIB
+"""Bytes of messages that all queues together keep, so that workers who take one job each do not read a chunk each."""
+
+QUEUE_LOG_SIZE_MIN = 4 * MIB
+"""Bytes of changes to queues after which a snapshot may be written. Loading them takes about a third of a second."""
+
+QUEUE_WRITE_DELAY_S = 0.05
+"""How long a change that nobody waits for, such as a new lock, may wait for a commit that it can share."""
+
+QUEUE_RETRY_S = 1.0
+"""Time after which a queue tries again to store its state or to read its topic."""
+
+JOBS_TAKEN_MAX = 10_000
+JOBS_TAKEN_SIZE = 8 * MIB
+"""Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""
+
+JOBS_RUNNING_MAX = 1_000_000
+"""The highest limit that a group can set on its running jobs. Each takes about 200 bytes."""
+
+JOBS_LISTED_MAX = 1_000
+JOBS_LISTED_SIZE_MAX = 4 * MIB
+"""Jobs, and bytes of their messages, in one page of a list."""
+
+JOB_ATTEMPTS_MAX = 10_000
+"""The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
+
+JOB_LOCK_MIN_MS = 100
+JOB_LOCK_MAX_MS = 7 * 24 * 3_600_000
+"""The range of lock times. Longer jobs extend their locks."""
+
+JOB_DELAY_MAX_MS = 100 * 366 * 24 * 3_600_000
+"""The longest delay, a century. More is certainly a mistake in the unit."""
+
+JOB_DEDUP_ID_SIZE_MAX = 256
+"""Bytes of a deduplication id, which is kept in memory during the group's window."""
+
+JOB_REASON_SIZE_MAX = 2_000
+"""Characters of the reason for a failure. A longer one is shortened, since refusing it would keep the job running."""
+
+JOB_ERRORS_KEPT_MAX = 1_000
+"""Jobs of a queue for which lists show why the last attempt failed. Dead letters always have their reason."""
+
+JOB_HEADERS_COMPRESSED_SIZE = 4 * KIB
+"""Compressed batches up to this size are always checked for malformed job headers. Larger ones are checked only if
+their topic has a queue, since decompressing them would slow down every producer."""
+
+WORKER_NAME_SIZE_MAX = 255
+"""Characters of a worker's name, which is stored with each of its locks."""
+
+DEAD_LETTERS_AT_ONCE = 1_000
+"""Dead letters in one batch."""
+
+DEAD_LETTER_RETRY_S = 5.0
+"""Time after which a queue tries again to store dead letters that their topic did not take."""
+
 TRANSACTIONAL_ID_SIZE_MAX = 1 * KIB
 """Characters of a transactional id, which is kept in memory. Frameworks put the names of applications into it."""
 

@@ -26,11 +26,12 @@ OFFSETS_TOPIC = "__consumer_offsets"
 TRANSACTIONS_TOPIC = "__transaction_state"
 """What is known of transactional ids. Without this topic there has never been a transaction."""
 
-INTERNAL_TOPICS = frozenset(
-    {OFFSETS_TOPIC, "__durable_streams", "__migration", "__share_group_state", TRANSACTIONS_TOPIC}
-)
-"""The topics that belong to the broker, and those that Kafka has for features that are not supported yet. Other names
-that begin with `__` are free, as in Kafka: Debezium, Strimzi and Cruise Control use some."""
+QUEUES_TOPIC = "__share_group_state"
+"""The state of work queues. Without this topic there has never been one."""
+
+INTERNAL_TOPICS = frozenset({OFFSETS_TOPIC, "__durable_streams", "__migration", QUEUES_TOPIC, TRANSACTIONS_TOPIC})
+"""The topics that belong to the broker. Other names that begin with `__` are free, as in Kafka: Debezium, Strimzi and
+Cruise Control use some."""
 
 
 Octets: TypeAlias = bytes | bytearray | memoryview

@@ -16,6 +16,7 @@ from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.health import Health
 from logmq.broker.migration import MARK
 from logmq.broker.producer_ids import ProducerIds
+from logmq.broker.queues.registry import QueueRegistry
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.atomic_writes import AtomicWriter
 from logmq.broker.transactions.transactions import Transactions
@@ -31,7 +32,7 @@ from logmq.errors import (
 )
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.metrics import Metrics
-from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.model import QUEUES_TOPIC, Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.records import decode
 from logmq.storage.engine import Inspectable, LogStore, Membership, Meta, RecordStore
@@ -39,6 +40,7 @@ from logmq.storage.engine import Inspectable, LogStore, Membership, Meta, Record
 if TYPE_CHECKING:
     from logmq.broker.consuming.key_index import KeyIndexes
     from logmq.broker.producing.placement import KeyPlacement
+    from logmq.broker.queues.queues import Queues
     from logmq.broker.streams.streams import Streams
 
 _REFRESH_TIME_MAX_S = 3.0
@@ -57,6 +59,7 @@ class BrokerCore:
         clock: Clock,
         cluster_id: str,
         cluster: ClusterAccess,
+        queue_registry: QueueRegistry,
     ) -> None:
         self.cluster_id = cluster_id
         self.producer_ids = ProducerIds(meta, clock, self._known_producer_ids)
@@ -74,6 +77,8 @@ class BrokerCore:
         self.health = Health(store)
         self.groups = groups
         """The consumer groups that this broker coordinates."""
+        self.queue_registry = queue_registry
+        """Which groups have queues, and for which topics."""
         self.cluster = cluster
         """Which brokers there are, and who leads what."""
         self._routed = cluster.routed
@@ -92,7 +97,7 @@ class BrokerCore:
         """Transactions of clients without a transactional id."""
         self.transactions.is_abandoned = self.atomic_writer.is_abandoned
         if cluster.router is not None:
-            for feature in (self.group_admin, self.transactions, self.atomic_writer):
+            for feature in (self.group_admin, self.transactions, self.atomic_writer, self.queues):
                 cluster.router.serve(feature)
         self._following: set[asyncio.Task[None]] = set()
 
@@ -113,23 +118,34 @@ class BrokerCore:
         topics = Topics(meta, store, config, await meta.topics())
         if any(topic.name == MARK for topic in topics):
             raise StartupError("a migration into this store was interrupted: run the same `logmq migrate` again")
-        settings = GroupSettings(meta, config)
+        queue_registry = QueueRegistry(meta)
+        await queue_registry.reload()
+        store.hold_back(queue_registry.held_from)
+        settings = GroupSettings(meta, config, queue_registry)
         await settings.reload()
         cluster = make_cluster(store, topics, config, membership, peering)
         groups = Groups(store, topics, settings, config, clock, cluster.router)
-        broker = cls(store, topics, groups, meta, clock, await meta.cluster_id(), cluster)
+        broker = cls(store, topics, groups, meta, clock, await meta.cluster_id(), cluster, queue_registry)
         topics.on_gone = broker._forget_topics
         cluster.membership.on_change(broker._reload_topics)
         await groups.coordinators.open()
         await broker.transactions.coordinators.start()
         await broker._end_hanging_transactions()
+        if not broker.alone or len(queue_registry) or any(topic.name == QUEUES_TOPIC for topic in topics):
+            await broker.queues.start()
         return broker
+
+    async def stop(self) -> None:
+        """Store what the queues have pending, and stop their background work. Call it before the store is closed."""
+        if "queues" in vars(self):
+            await self.queues.stop()
 
     # -- other brokers -----------------------------------------------------------------------------------------------
 
     def _reload_topics(self) -> None:
         self._follow(self.topics.reload())
         self._follow(self.groups.settings.reload())
+        self._follow(self.queue_registry.reload())
 
     def _forget_topics(self, names: set[str]) -> None:
         for name in names:
@@ -181,7 +197,14 @@ class BrokerCore:
         """Whether appends to all of these can be atomic."""
         return self._routed is None or self._routed.has_one_leader(partitions)
 
-    # -- durable streams ---------------------------------------------------------------------------------------------
+    # -- queues and durable streams ----------------------------------------------------------------------------------
+
+    @cached_property
+    def queues(self) -> Queues:
+        """The work queues. A single broker loads them with the first one."""
+        from logmq.broker.queues.queues import Queues  # noqa: PLC0415
+
+        return Queues(self, self._own_store, self._clock)
 
     @cached_property
     def streams(self) -> Streams:
@@ -193,9 +216,11 @@ class BrokerCore:
     # -- topics -------------------------------------------------------------------------------------------------------
 
     async def drop_topic(self, name: str) -> None:
-        """Delete a topic, its records and the offsets committed for it. Raises: as `Topics.drop`."""
+        """Delete a topic, its records, its queues and the offsets committed for it. Raises: as `Topics.drop`."""
         await self.topics.drop(name)
         await self.group_admin.forget_topic(name)
+        if self.queue_registry.of_topic(name):
+            await self.queues.tidy()
 
     # -- records -----------------------------------------------------------------------------------------------------
 

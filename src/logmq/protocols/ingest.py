@@ -12,7 +12,7 @@ front end needs nothing else.
 The bulk paths have no coroutine per request. `produce_values_nowait` stores at once if nothing has to be created or
 waited for. Kafka's Produce has to ask the transaction coordinator before step 4, so it calls `open_topic` where
 `needs_opening` says so, and then `encode_batches`. Connections that read from a socket themselves apply backpressure
-earlier, by not reading while `Records.backpressure` reports a full queue.
+earlier, by not reading while `RecordStore.backpressure` reports a full queue.
 
 The embedded broker's `append` has no client to authorize or audit, and must start without loading logmq.security. It
 uses the same steps of the broker directly: `Topics.ensure`, `BrokerCore.choose_format` and broker/producing.
@@ -39,6 +39,7 @@ from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.security.access import Operation, ResourceType
 from logmq.security.audit import ActorBefore
 from logmq.security.session import Session
+from logmq.storage.calls import wait_for_capacity
 from logmq.storage.engine import Append, Appending
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ class ClientOrigin(Struct, frozen=True):
     security: Security
 
 
-# -- topics and backpressure -------------------------------------------------------------------------------------------
+# -- topics ------------------------------------------------------------------------------------------------------------
 
 
 async def open_topic(origin: Origin, name: str, format: Format, needs_keys: NeedsKeys | None = None) -> TopicMetadata:
@@ -134,12 +135,6 @@ async def _find_or_create(origin: Origin, name: str, format: Format) -> TopicMet
     return await auto_create_topic(origin, name, format)
 
 
-async def wait_for_capacity(broker: BrokerCore) -> None:
-    """Apply backpressure: wait while the queue for the disk is full."""
-    while (drained := broker.records.backpressure()) is not None:
-        await asyncio.shield(drained)
-
-
 # -- records given field by field --------------------------------------------------------------------------------------
 
 
@@ -179,7 +174,7 @@ class TopicWriter:
         """
         broker = self._origin.broker
         topic = await open_topic(self._origin, self._name, Format.BATCH)
-        await wait_for_capacity(broker)
+        await wait_for_capacity(broker.records)
         encoded = await self._encode(topic, records)
         appends = [each.append for each in encoded]
         atomic = len(appends) > 1 and broker.has_one_leader([append.partition for append in appends])
@@ -270,7 +265,7 @@ async def produce_values(
             await open_topic(origin, name, Format.PLAIN)
         except LogMQError as error:
             errors[name] = error
-    await wait_for_capacity(broker)
+    await wait_for_capacity(broker.records)
     return _append_values(origin, partitions, _check_partitions(origin, partitions, errors), payloads, size)
 
 
@@ -340,4 +335,5 @@ def encode_batches(origin: Origin, partition: TopicPartition, data: Octets, guar
         access.require(_WRITE, _TOPIC, partition.topic)
     topic = broker.check_producible(partition, keyed=True)
     broker.check_leader(partition)
-    return batches.append_of(topic, partition, data, origin.clock.now_ms(), guard=guard)
+    has_queues = topic.name in broker.queue_registry.topics()
+    return batches.append_of(topic, partition, data, origin.clock.now_ms(), guard=guard, has_queues=has_queues)

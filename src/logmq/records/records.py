@@ -188,6 +188,30 @@ def latest_time(data: bytes, size_max: int) -> int:
     return header.base_timestamp_ms + latest_delta
 
 
+def record_positions(body: bytes, count: int) -> list[int]:
+    """Where each of the `count` records in an uncompressed body starts, and where the last one ends.
+
+    Raises: MalformedRecord.
+    """
+    positions, position = [0], 0
+    try:
+        for _ in range(count):
+            size = body[position]
+            if size < 0x80:
+                position += 1 + (size >> 1)
+            elif (second := body[position + 1]) < 0x80:
+                position += 2 + ((size & 0x7F | second << 7) >> 1)
+            else:
+                size, start = varint_at(body, position)
+                position = start + max(0, size)
+            positions.append(position)
+    except IndexError:
+        raise MalformedRecord("a record is cut off") from None
+    if position > len(body):
+        raise MalformedRecord("a record is cut off")
+    return positions
+
+
 def has_key_everywhere(data: bytes, size_max: int) -> bool:
     """Whether every record of the batch at the start of `data` has a key. Raises: as `decode`."""
     header = header_at(data, 0)

@@ -102,6 +102,7 @@ class Server:
         broker = await BrokerCore.start(
             engine.meta, self._host.enter(engine.store), config, clock, membership=engine.membership, peering=peering
         )
+        stack.push_async_callback(broker.stop)
         if self._tls is not None:
             broker.metrics.tls = self._tls.metrics
 

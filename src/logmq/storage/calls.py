@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 from logmq.errors import LogMQError
-from logmq.storage.engine import Append, Appended, AppendResult
+from logmq.storage.engine import Append, Appended, AppendResult, RecordStore
 from logmq.storage.waiters import set_outcome
 
 _log = logging.getLogger(__name__)
@@ -70,6 +70,12 @@ class PendingCall(AppendCall):
             self.add_done_callback(lambda _: set_outcome(future, None, None))
             yield from future
         return self.results
+
+
+async def wait_for_capacity(store: RecordStore) -> None:
+    """Apply backpressure: wait while the queue for the disk is full."""
+    while (drained := store.backpressure()) is not None:
+        await asyncio.shield(drained)
 
 
 def all_stored(results: Sequence[AppendResult]) -> list[Appended]:

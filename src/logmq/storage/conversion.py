@@ -30,7 +30,7 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import LOG_APPEND_TIME
 from logmq.records.records import batch_of, encode_values
-from logmq.storage.calls import PendingCall, all_stored
+from logmq.storage.calls import PendingCall, all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appending, Chunk, LogSpec, LogStore, specs_of
 
 NO_TIME = -1
@@ -182,8 +182,7 @@ async def _copy_log(store: LogStore, copy: CopySpec) -> int:
             last_ms = store.statistics(copy.original).last_append_ms or 0
             encode = partial(_as_batches, copy.partition, chunk, offset, last_ms)
             append = encode() if len(chunk.data) <= _SMALL_SIZE else await asyncio.to_thread(encode)
-            while (capacity := store.backpressure()) is not None:
-                await asyncio.shield(capacity)
+            await wait_for_capacity(store)
             if store.bounds(copy.partition).high_watermark != offset:
                 raise Throttled(f"the leader of {copy.original} changed during the conversion")
             all_stored(await store.append([append]))

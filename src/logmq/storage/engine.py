@@ -213,6 +213,16 @@ Led = Callable[[set[TopicPartition], set[TopicPartition]], None]
 """Called with the partitions that this broker begins to lead and those that it ceases to lead."""
 
 
+HeldFrom = Callable[[TopicPartition], int | None]
+"""The offset from which someone still needs a partition's records; None if nobody does. Any thread may call it."""
+
+
+def unheld_end(held_from: HeldFrom, partition: TopicPartition, stable_end: int) -> int:
+    """The offset up to which retention and compaction may remove records from a log whose readers stop here."""
+    held = held_from(partition)
+    return stable_end if held is None else min(held, stable_end)
+
+
 Switched = Callable[[Sequence[int], bool], Awaitable[None]]
 """Calls `Meta.finish_conversion` with the indexes of partitions, and whether any of them has records."""
 
@@ -406,6 +416,10 @@ class LogStore(RecordStore, Inspectable, Protocol):
         """
         ...
 
+    def hold_back(self, held_from: HeldFrom) -> None:
+        """Let retention and compaction leave the records alone that `held_from` names. `trim` ignores it."""
+        ...
+
     def leads(self, partition: TopicPartition) -> bool:
         """Whether this process may append to the partition."""
         ...
@@ -424,7 +438,7 @@ class LogStore(RecordStore, Inspectable, Protocol):
         ...
 
 
-ENTRY_KINDS = ("acl", "group", "quota", "secret", "token", "user")
+ENTRY_KINDS = ("acl", "group", "queue", "quota", "secret", "token", "user")
 """The kinds of entries in `Meta`; copying a store copies all of them."""
 
 

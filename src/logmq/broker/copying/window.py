@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Sequence
 
-from logmq.storage.calls import all_stored
+from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appending, RecordStore
 
 WINDOW_SIZE = 16 * 1024 * 1024
@@ -23,8 +22,7 @@ class AppendWindow:
 
     async def add(self, appends: Sequence[Append]) -> int:
         """Begin to append, and return the bytes that were committed meanwhile. Raises: as `drain`."""
-        while (capacity := self._records.backpressure()) is not None:
-            await asyncio.shield(capacity)
+        await wait_for_capacity(self._records)
         size = sum([len(append.data) for append in appends])
         self._waiting.append((self._records.append(appends), size))
         self._waiting_size += size

@@ -3,7 +3,7 @@
     Meta, kind `group`    key `billing`      value {"consumer.session.timeout.ms": 60000}
 
 They stay when the group is deleted, and may be set before it exists. Classic groups ignore them, since each of their
-members brings its own session timeout.
+members brings its own session timeout. The settings for queues are in `config/groups.py`.
 """
 
 from __future__ import annotations
@@ -11,9 +11,13 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
+from typing import Any
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.queues.registry import QueueRegistry
 from logmq.config import SETTINGS, Config
+from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
+from logmq.config.kinds import SettingKind
 from logmq.errors import InvalidSetting, shown
 from logmq.limits import GROUP_SETTINGS_MAX
 from logmq.storage.engine import Meta
@@ -28,49 +32,63 @@ GROUP_SETTINGS: Mapping[str, str] = {
 """The broker setting that each one falls back to."""
 
 
+def kind_of(name: str) -> SettingKind[Any]:
+    """The values that a setting of groups accepts. Raises: InvalidSetting: there is no such setting."""
+    if name in QUEUE_SETTINGS:
+        return QUEUE_SETTINGS[name].kind
+    if name in GROUP_SETTINGS:
+        return SETTINGS[GROUP_SETTINGS[name]].kind
+    raise InvalidSetting(name, f"a group has no such setting, only {', '.join([*GROUP_SETTINGS, *QUEUE_SETTINGS])}")
+
+
 class GroupSettings:
     """The settings of all groups. Belongs to the event loop's thread."""
 
-    def __init__(self, meta: Meta, config: Config) -> None:
+    def __init__(self, meta: Meta, config: Config, queues: QueueRegistry | None = None) -> None:
         self._meta = meta
+        self._queues = QueueRegistry(meta) if queues is None else queues
         self._config = config
-        self._by_group: dict[str, dict[str, int]] = {}
+        self._by_group: dict[str, dict[str, Any]] = {}
+        self.version = 0
+        """Grows with every change."""
         self._changing = asyncio.Lock()
 
     async def reload(self) -> None:
         """Read them, as another broker of the cluster may have changed some. Raises: Unavailable."""
         async with self._changing:  # else a change stored meanwhile could be overwritten by older entries
             entries = await self._meta.entries(KIND)
-            self._by_group = {name: json.loads(text) for name, text in entries.items()}
+            by_group = {name: json.loads(text) for name, text in entries.items()}
+            self.version += by_group != self._by_group
+            self._by_group = by_group
 
     def names(self) -> list[str]:
         """The groups that have settings of their own, sorted."""
         return sorted(self._by_group)
 
-    def own(self, group: str) -> Mapping[str, int]:
+    def own(self, group: str) -> Mapping[str, Any]:
         """What is set for this group."""
         return self._by_group.get(group, {})
 
     def value(self, group: str, name: str) -> int:
-        """The value in force."""
+        """The value in force of one of `GROUP_SETTINGS`."""
         own = self._by_group.get(group, {}).get(name)
         return int(getattr(self._config, GROUP_SETTINGS[name])) if own is None else own
 
-    def check(self, group: str, changes: Mapping[str, str | None]) -> dict[str, int]:
+    def check(self, group: str, changes: Mapping[str, str | None]) -> dict[str, Any]:
         """The group's own settings after changes; None removes one. Raises: InvalidSetting, InvalidGroupName."""
         check_group_name(group)
         values = dict(self.own(group))
         for name, text in changes.items():
-            setting = SETTINGS.get(GROUP_SETTINGS.get(name, ""))
-            if setting is None:
-                raise InvalidSetting(name, f"a group has no such setting, only {', '.join(GROUP_SETTINGS)}")
+            kind = kind_of(name)
             if text is None:
                 values.pop(name, None)
                 continue
             try:
-                values[name] = setting.kind.parse(text.strip())
+                values[name] = kind.parse(text.strip())
             except ValueError:
-                raise InvalidSetting(name, f"{shown(text)} is not valid; expected {setting.kind.allowed}") from None
+                raise InvalidSetting(name, f"{shown(text)} is not valid; expected {kind.allowed}") from None
+        if group in self._queues.of_topic(values.get(DEAD_LETTER_TOPIC, "")) and DEAD_LETTER_TOPIC in changes:
+            raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic that the group works on cannot be its dead-letter topic")
         if values and group not in self._by_group and len(self._by_group) >= GROUP_SETTINGS_MAX:
             raise InvalidSetting(next(iter(values)), f"at most {GROUP_SETTINGS_MAX} groups can have settings")
         return values
@@ -83,6 +101,7 @@ class GroupSettings:
         async with self._changing:
             values = self.check(group, changes)
             await self._meta.change_entries(KIND, {group: json.dumps(values) if values else None})
+            self.version += 1
             if values:
                 self._by_group[group] = values
             else:

@@ -1,7 +1,7 @@
 """Kafka's record batches: checked by their headers, and stored as the producer made them.
 
-A plain topic stores only their values. Individual records are decoded only for plain and compacted topics, and where a
-batch's header lacks the largest timestamp.
+A plain topic stores only their values. Individual records are decoded only for plain and compacted topics, where a
+batch's header lacks the largest timestamp, and where they have job headers.
 """
 
 from __future__ import annotations
@@ -12,13 +12,15 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from logmq.broker.producing.due_times import with_due_times
 from logmq.broker.producing.rules import check_keyed, check_times, check_value_only
-from logmq.errors import InvalidTimestamp, KeyMissing, LogMQError, MessageTooLarge, ValuesOnly
+from logmq.errors import InvalidJobHeader, InvalidTimestamp, KeyMissing, LogMQError, MessageTooLarge, ValuesOnly
 from logmq.limits import DECOMPRESSED_SIZE_MAX, MIB, RECORDS_EXAMINED_MAX, UNDATED_BATCH_SIZE_MAX
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.batches import BatchHeader, InvalidBatch
 from logmq.records.compression import CannotDecompress
+from logmq.records.job_headers import with_due_time
 from logmq.records.records import BatchRecord, MalformedRecord, decode, has_key_everywhere, latest_time
 from logmq.storage.engine import Append, ProducerBatch
 
@@ -43,14 +45,20 @@ class EncodedBatches(Struct, frozen=True):
 
 
 def append_of(
-    topic: TopicMetadata, partition: TopicPartition, data: Octets, now_ms: int, *, guard: int = 0
+    topic: TopicMetadata,
+    partition: TopicPartition,
+    data: Octets,
+    now_ms: int,
+    *,
+    guard: int = 0,
+    has_queues: bool = False,
 ) -> EncodedBatches:
     """The append of these batches, at least one.
 
     Only with a `guard`, which becomes their `ProducerBatch.decision`, may they be part of a transaction.
 
     Raises: CorruptBatch, InvalidBatch, UnsupportedMagic, MessageTooLarge, KeyMissing, InvalidTimestamp, ValuesOnly,
-    CannotDecompress, MalformedRecord.
+    InvalidJobHeader, CannotDecompress, MalformedRecord.
     """
     found = batches.check(data)
     _check_batches(topic, found, transactional=guard != 0)
@@ -59,6 +67,7 @@ def append_of(
     if topic.format is Format.PLAIN:
         append = _as_frames(topic, partition, bytes(data), found)
         return EncodedBatches(append, NO_APPEND_TIME, len(append.starts))
+    data, found = with_due_times(data, found, now_ms, has_queues=has_queues)
     starts = [position for position, _ in found]
     offsets, offset = [], 0
     latest_ms, append_time_ms, dated = -1, NO_APPEND_TIME, True
@@ -153,11 +162,12 @@ def _latest_time(data: Octets, position: int, header: BatchHeader, now_ms: int) 
 
 # -- which records of a refused batch are invalid, so that clients can resend the others (KIP-467) ---------------------
 
-_Rule: TypeAlias = Callable[[TopicMetadata, BatchRecord, int], None]
+_Rule: TypeAlias = Callable[[TopicMetadata, BatchRecord, int], object]
 
 _RULES: Mapping[type[LogMQError], _Rule] = {
     KeyMissing: lambda topic, record, _: check_keyed(topic, record.key is not None),
     ValuesOnly: lambda topic, record, _: check_value_only(topic, record),
+    InvalidJobHeader: lambda _, record, now: with_due_time(record.headers, now),
     InvalidTimestamp: lambda topic, record, now: check_times(topic, record.timestamp_ms, record.timestamp_ms, now),
 }
 """For each error that single records cause, the check that raises it."""

@@ -10,6 +10,7 @@ from itertools import accumulate
 from typing import TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.broker.producing.rules import RecordRefused, check_keyed, check_size, check_times, check_value_only
 from logmq.broker.producing.runs import runs
@@ -18,6 +19,7 @@ from logmq.limits import HTTP_BATCH_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import LOG_APPEND_TIME
+from logmq.records.job_headers import with_due_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append
 
@@ -52,7 +54,7 @@ class Content(Struct, frozen=True, gc=False):
 
 def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequence[Content], now_ms: int) -> Append:
     """The append of these records, at least one. Raises: RecordRefused."""
-    _check(topic, contents, now_ms)
+    contents = _checked(topic, contents, now_ms)
     if topic.format is Format.PLAIN:
         data, starts = frames.encode([content.value or b"" for content in contents])
         return Append(partition, data, starts, starts, len(data))
@@ -66,7 +68,9 @@ def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequenc
     return Append(partition, data, starts[:-1], offsets[:-1], len(contents), latest_ms)
 
 
-def _check(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> None:
+def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> list[Content]:
+    """The records, with due times in place of delays. Raises: RecordRefused."""
+    checked = list(contents)
     is_plain = topic.format is Format.PLAIN
     needs_key, keeps_times = topic.settings.is_compacted, not topic.settings.stamps_records
     for number, content in enumerate(contents):
@@ -78,8 +82,11 @@ def _check(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> No
                 check_value_only(topic, content, dated=content.timestamp_ms is not None)
             elif keeps_times and content.timestamp_ms is not None:
                 check_times(topic, content.timestamp_ms, content.timestamp_ms, now_ms)
+            if content.headers and (headers := with_due_time(content.headers, now_ms)) is not content.headers:
+                checked[number] = replace(content, headers=headers)
         except LogMQError as error:
             raise RecordRefused(error, number) from error
+    return checked
 
 
 def _encode(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> tuple[bytes, int]:

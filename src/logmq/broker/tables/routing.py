@@ -117,7 +117,9 @@ class _Rpc:
 
     def response_of(self, result: Any) -> Any:
         kind = self.procedure.response
-        return kind(*[result][: len(kind.__struct_fields__)]) if issubclass(kind, _Wrapped) else result
+        if not issubclass(kind, _Wrapped):
+            return result
+        return kind(result) if kind.__struct_fields__ else kind()
 
     def result_of(self, response: Any) -> Any:
         return getattr(response, "result", None) if isinstance(response, _Wrapped) else response

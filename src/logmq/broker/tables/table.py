@@ -35,6 +35,27 @@ _TURN_ROW_COUNT = 1_000
 """Rows that are encoded before other clients get their turn, in some 3 ms."""
 
 
+async def read_rows(store: LogStore, partition: TopicPartition) -> AsyncIterator[bytes | Damaged]:
+    """The rows of a log from its start, with an error in place of each damaged range, which is logged.
+
+    Raises: Unavailable.
+    """
+    offset = store.bounds(partition).log_start_offset
+    while offset < store.bounds(partition).high_watermark:  # an empty log takes no thread to read
+        try:
+            chunk = await store.read(partition, offset, READ_SIZE)
+        except Damaged as damage:
+            _log.error("rows of a table are lost", extra={"table": partition.topic, "reason": str(damage)})
+            yield damage
+            offset = damage.next_offset
+            continue
+        if not chunk.data:
+            return
+        for data in frames.cut(chunk.data, *frames.walk(chunk.data)):
+            yield data
+        offset = chunk.next_offset
+
+
 class Table(ABC, Generic[Row]):
     """The base class of all tables. Belongs to the event loop's thread."""
 
@@ -89,22 +110,12 @@ class Table(ABC, Generic[Row]):
 
     async def load(self) -> None:
         """Apply all rows of the log. Those in a damaged range are lost, which is logged. Raises: Unavailable."""
-        offset = self.store.bounds(self.partition).log_start_offset
-        while offset < self.end:  # an empty table, as in each new broker, takes no thread to read
-            try:
-                chunk = await self.store.read(self.partition, offset, READ_SIZE)
-            except Damaged as damage:
-                _log.error("rows of a table are lost", extra={"table": self.partition.topic, "reason": str(damage)})
+        async for data in read_rows(self.store, self.partition):
+            if isinstance(data, Damaged):
                 self.rows_lost()
-                self._damage = damage
-                offset = damage.next_offset
-                continue
-            if not chunk.data:
-                return
-            for data in frames.cut(chunk.data, *frames.walk(chunk.data)):
-                if data != NO_ROWS:
-                    self.apply(self.decode(data))
-            offset = chunk.next_offset
+                self._damage = data
+            elif data != NO_ROWS:
+                self.apply(self.decode(data))
 
     @property
     def damage(self) -> Damaged | None:

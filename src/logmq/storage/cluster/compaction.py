@@ -70,7 +70,7 @@ class ClusterCompaction:
         metrics: StorageMetrics,
         stable_offset: Callable[[TopicPartition], int],
     ) -> None:
-        """`stable_offset` is where the first undecided transaction of a partition begins, or its end."""
+        """`stable_offset` is where a partition's undecided transactions or held records begin, or its end."""
         self._partitions = partitions
         self._objects = objects
         self._put = put

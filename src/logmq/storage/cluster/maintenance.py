@@ -33,7 +33,7 @@ from logmq.storage.cluster.pipeline import Pipeline
 from logmq.storage.cluster.plan import AHEAD_MAX_MS
 from logmq.storage.cluster.segments import SegmentMerge
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout
-from logmq.storage.engine import LogSpec
+from logmq.storage.engine import HeldFrom, LogSpec, unheld_end
 
 _log = logging.getLogger(__name__)
 
@@ -51,6 +51,7 @@ class ClusterMaintenance:
         clock: Clock,
         metrics: StorageMetrics,
     ) -> None:
+        self.held_from: HeldFrom = lambda _: None
         self.commits = 0
         """Commits since the last checkpoint, including those that were read when lanes were taken over."""
         self.checkpointed_s = clock.monotonic()
@@ -137,7 +138,8 @@ class ClusterMaintenance:
             lane = lane_of(spec.log_id)
             if spec.settings.has_retention and lane in self._partitions.lanes and self._pipeline.is_open(lane):
                 log = self._partitions.log(spec)
-                start = min(retained_from(log, spec, self._clock.now_ms()), log.stable_end)
+                end = unheld_end(self.held_from, spec.partition, log.stable_end)
+                start = min(retained_from(log, spec, self._clock.now_ms()), end)
                 if start > log.start_offset:
                     trims[spec.log_id] = start
         if trims:

@@ -39,7 +39,19 @@ from logmq.storage.cluster.services.services import Objects, ServiceTimeout, Sto
 from logmq.storage.cluster.switching import switch_logs
 from logmq.storage.cluster.takeover import load
 from logmq.storage.conversion import Gate
-from logmq.storage.engine import Aborted, ActiveProducer, Append, Appended, Chunk, Led, LogSpec, ProducerBatch, Switched
+from logmq.storage.engine import (
+    Aborted,
+    ActiveProducer,
+    Append,
+    Appended,
+    Chunk,
+    HeldFrom,
+    Led,
+    LogSpec,
+    ProducerBatch,
+    Switched,
+    unheld_end,
+)
 from logmq.storage.overview import Overview
 from logmq.storage.statistics import ClusterStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters
@@ -76,7 +88,7 @@ class ClusterStore:
         )
         self.compaction = ClusterCompaction(
             partitions, objects, put, checkpoints,
-            clock, self.metrics, lambda partition: self.bounds(partition).last_stable_offset,
+            clock, self.metrics, self._compactable_end,
         )  # fmt: skip
         self.erasure = ClusterErasure(partitions, objects, put, checkpoints, clock, config.checkpoint_interval_ms)
         self.history = History()
@@ -312,6 +324,13 @@ class ClusterStore:
             return await overview(self.leadership.keys)
         except ServiceTimeout as error:
             raise Unavailable(f"cannot read the cluster's state from etcd: {error}") from error
+
+    def hold_back(self, held_from: HeldFrom) -> None:
+        """See `LogStore.hold_back`."""
+        self.maintenance.held_from = held_from
+
+    def _compactable_end(self, partition: TopicPartition) -> int:
+        return unheld_end(self.maintenance.held_from, partition, self.bounds(partition).last_stable_offset)
 
     def leads(self, partition: TopicPartition) -> bool:
         """See `LogStore.leads`."""

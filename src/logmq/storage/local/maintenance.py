@@ -16,6 +16,7 @@ from logmq.config import Config
 from logmq.errors import RetriableError, Unavailable, UnknownTopic
 from logmq.limits import JOURNAL_FILE_COUNT_MAX
 from logmq.model import INTERNAL_TOPICS, Format
+from logmq.storage.engine import HeldFrom
 from logmq.storage.local import date_note
 from logmq.storage.local.checkpointer import CheckpointPlan
 from logmq.storage.local.commit import Commits
@@ -74,6 +75,7 @@ class LocalMaintenance:
         self._executor = executor
         self.run_job = job
         self._loop = asyncio.get_running_loop()
+        self.held_from: HeldFrom = lambda _: None
         self.lock = asyncio.Lock()
         """Held by whoever changes segments, and during a checkpoint."""
         self._checkpoint_task: asyncio.Task[None] | None = None

@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar
 from logmq.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.errors import UnknownTopic
 from logmq.model import Format, TopicPartition
+from logmq.storage.engine import HeldFrom, unheld_end
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.index import IndexDamaged
 from logmq.storage.local.log import PartitionLog
@@ -41,6 +42,8 @@ _LOGS_AT_ONCE = 1_000
 
 class RetentionHost(Protocol):
     """What retention needs from the rest of the background work."""
+
+    held_from: HeldFrom
 
     async def between_checkpoints(self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread while no checkpoint is in progress. Raises: what it raises."""
@@ -159,7 +162,8 @@ class Retention:
         if (retains and is_last_expired(log, now_ms)) or self._is_last_segment_old(log):
             with suppress(OSError):  # the disk may be full, and other segments free space
                 self._commits.roll(log)
-        return min(first_kept_offset(log, now_ms), log.stable_end) if retains else log.log_start_offset
+        end = unheld_end(self._maintenance.held_from, log.spec.partition, log.stable_end)
+        return min(first_kept_offset(log, now_ms), end) if retains else log.log_start_offset
 
     def _move_segment(self, log: PartitionLog, segment: Segment, change_ms: int) -> None:
         """Raises: IndexDamaged, OSError."""

@@ -25,7 +25,18 @@ from logmq.limits import CHECKPOINT_COMMITS_MAX, WORK_THREADS
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 from logmq.storage.calls import PendingCall
 from logmq.storage.conversion import Gate
-from logmq.storage.engine import Aborted, ActiveProducer, Append, Appended, Chunk, Led, LogSpec, ProducerBatch, Switched
+from logmq.storage.engine import (
+    Aborted,
+    ActiveProducer,
+    Append,
+    Appended,
+    Chunk,
+    HeldFrom,
+    Led,
+    LogSpec,
+    ProducerBatch,
+    Switched,
+)
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.committer import Committer, Item, fail
 from logmq.storage.local.compaction import gaps
@@ -310,6 +321,10 @@ class LocalStore:
 
     async def overview(self) -> None:
         """See `LogStore.overview`."""
+
+    def hold_back(self, held_from: HeldFrom) -> None:
+        """See `LogStore.hold_back`."""
+        self._maintenance.held_from = held_from
 
     def leads(self, partition: TopicPartition) -> bool:
         """See `LogStore.leads`. A single broker leads every partition."""

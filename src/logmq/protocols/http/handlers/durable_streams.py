@@ -30,8 +30,8 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import Query, body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
-from logmq.protocols.ingest import wait_for_capacity
 from logmq.security.access import Operation, ResourceType
+from logmq.storage.calls import wait_for_capacity
 
 
 @on_streams
@@ -111,7 +111,7 @@ async def append_to_stream(request: Request) -> Response:
     entry = StreamAppend(
         body, content_type, stream_headers.closes(request.headers), producer, stream_headers.seq_of(request.headers)
     )
-    await wait_for_capacity(context_of(request).broker)
+    await wait_for_capacity(context_of(request).broker.records)
     outcome = await append(streams, stream, entry)
     headers = {"Stream-Next-Offset": offset_text(outcome.next_offset)}
     if outcome.closed:

@@ -20,9 +20,10 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.new_records import NewRecord, contents_of
 from logmq.protocols.http.records.producing import RecordWriter, check_record_count, places_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of
-from logmq.protocols.ingest import EncodedRecords, wait_for_capacity
+from logmq.protocols.ingest import EncodedRecords
 from logmq.records.json_input import seconds_warning
 from logmq.security.access import Operation, ResourceType
+from logmq.storage.calls import wait_for_capacity
 from logmq.turns import in_turns
 
 
@@ -74,7 +75,7 @@ async def run_transaction(request: Request) -> Response:
     prepared = {
         topic: await _prepared(request, context, topic, numbers, body.records) for topic, numbers in by_topic.items()
     }
-    await wait_for_capacity(context.broker)
+    await wait_for_capacity(context.broker.records)
     stored = iter(
         await context.broker.atomic_writer.store([one.append for each in prepared.values() for one in each], offsets)
     )

@@ -25,6 +25,7 @@ from logmq.model import TopicPartition
 from logmq.storage.compaction.due import Compacted, SealedPart, due, groups
 from logmq.storage.compaction.outdated import IsAborted, Outdated, Pause
 from logmq.storage.compaction.remains import Remains, StoredBatch
+from logmq.storage.engine import HeldFrom, unheld_end
 from logmq.storage.local.compaction import replacement
 from logmq.storage.local.compaction.replacement import Replacement
 from logmq.storage.local.compaction.rewriting import Rewriting
@@ -74,16 +75,19 @@ def may_be_due(log: PartitionLog, compacted: Compacted, now_ms: int) -> bool:
     return is_new or compacted.is_overdue(now_ms, log.spec.settings.delete_retention_ms)
 
 
-def look(log: PartitionLog) -> LogView:
-    """What may be compacted: closed segments without undecided transactions. Call it between commits."""
+def look(log: PartitionLog, held_from: HeldFrom = lambda _: None) -> LogView:
+    """What may be compacted: closed segments without undecided transactions or held records.
+
+    Call it between commits.
+    """
     last_batches = {one.appended.first_offset for _, _, batches in log.producers.rows() for one in batches}
-    return LogView(log, {segment.base_offset: segment for segment in _closed(log)}, last_batches)
+    end = unheld_end(held_from, log.spec.partition, log.bounds().last_stable_offset)
+    return LogView(log, {segment.base_offset: segment for segment in _closed(log, end)}, last_batches)
 
 
-def _closed(log: PartitionLog) -> Iterator[Segment]:
-    stable_offset = log.bounds().last_stable_offset
+def _closed(log: PartitionLog, end: int) -> Iterator[Segment]:
     for segment, following in pairwise(log.segments):
-        if following.base_offset > stable_offset:
+        if following.base_offset > end:
             return
         yield segment
 

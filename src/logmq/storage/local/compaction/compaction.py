@@ -17,6 +17,7 @@ from logmq.model import TopicPartition
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.compaction.outdated import aborted_in
 from logmq.storage.compaction.pace import Pace, Stopped
+from logmq.storage.engine import HeldFrom
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.compaction import cleaner, cutting, notes, replacement
 from logmq.storage.local.compaction.cleaner import Group
@@ -37,6 +38,7 @@ _NOTHING = Compacted()
 class CompactionHost(Protocol):
     """What compaction needs from the rest of the background work."""
 
+    held_from: HeldFrom
     lock: asyncio.Lock
     """Held by whoever changes segments, and during a checkpoint."""
 
@@ -154,7 +156,7 @@ class LocalCompaction:
         """One round. Raises: LogMQError, OSError, Stopped."""
         began_s, log_id = self._clock.monotonic(), log.spec.log_id
         async with self._maintenance.lock:
-            found = await self._maintenance.run_job(partial(cleaner.look, log))
+            found = await self._maintenance.run_job(partial(cleaner.look, log, self._maintenance.held_from))
         work = await self._maintenance.in_thread(
             cleaner.begin, found, self._compacted.get(log_id, _NOTHING), self._clock
         )

@@ -1,0 +1,63 @@
+"""Job headers in Kafka's record batches: malformed ones are refused, and delays become due times.
+
+A batch is searched as a whole, and decoded only if the name of such a header occurs in it. Only a batch with a delay is
+changed; it keeps its producer, its sequence numbers, its timestamps and its compression.
+"""
+
+from __future__ import annotations
+
+from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_COMPRESSED_SIZE
+from logmq.model import Octets
+from logmq.records import batches
+from logmq.records.batches import HEADER_SIZE, BatchHeader, Compression
+from logmq.records.compression import CannotDecompress, compress, decompress
+from logmq.records.job_headers import may_have_job_headers, with_due_time
+from logmq.records.records import decode, encode_fields
+
+_EXPANSION_MAX = 64
+"""A batch that expands more is left to the queue to check, so that the work stays in proportion to the request."""
+
+
+def with_due_times(
+    data: Octets, found: list[tuple[int, BatchHeader]], now_ms: int, *, has_queues: bool
+) -> tuple[Octets, list[tuple[int, BatchHeader]]]:
+    """The batches with due times in place of delays, and their positions and headers.
+
+    Raises: InvalidJobHeader, MalformedRecord.
+    """
+    changed: dict[int, bytes] = {}
+    for position, header in found:
+        if not header.compression or has_queues or header.size <= JOB_HEADERS_COMPRESSED_SIZE:
+            batch = bytes(data[position : position + header.size])
+            if _may_have_job_headers(header, batch) and (resolved := _resolved(header, batch, now_ms)):
+                changed[position] = resolved
+    if not changed:
+        return data, found
+    data = b"".join([changed.get(position) or data[position : position + header.size] for position, header in found])
+    return data, list(batches.headers(data))
+
+
+def _may_have_job_headers(header: BatchHeader, batch: bytes) -> bool:
+    if not header.compression:
+        return may_have_job_headers(batch)
+    size_max = min(DECOMPRESSED_SIZE_MAX, _EXPANSION_MAX * header.size)
+    try:
+        return may_have_job_headers(decompress(header.compression, batch[HEADER_SIZE:], size_max))
+    except CannotDecompress:
+        return False
+
+
+def _resolved(header: BatchHeader, batch: bytes, now_ms: int) -> bytes | None:
+    """The batch with due times; None if it has no delays."""
+    records = list(decode(batch, DECOMPRESSED_SIZE_MAX))
+    headers = [with_due_time(record.headers, now_ms) for record in records]
+    if all(new is record.headers for new, record in zip(headers, records, strict=True)):
+        return None
+    body = encode_fields(
+        [record.key for record in records],
+        [record.value for record in records],
+        headers,
+        [record.timestamp_ms - header.base_timestamp_ms for record in records],
+        range(len(records)),
+    )
+    return batches.with_body(header, compress(Compression(header.compression), body))

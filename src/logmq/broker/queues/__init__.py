@@ -1,0 +1,25 @@
+"""Work queues. A queue is one group's state for one topic: which of its messages are still to be done, and by whom.
+
+                  delayed ----> ready ----> running ----> done
+                     ^            ^           | |
+                     +------------+-----------+ +-------> dead letter
+                       retried, or the lock expired        rejected, or no attempts left
+
+All queues of a group belong to one broker, the leader of the group's partition of `__share_group_state`. A queue keeps
+only offsets; the messages stay in their topic, and are read when a worker takes them.
+
+    jobs.py          what workers and tools send and receive
+    queues.py        the operations, which work on any broker of a cluster
+    registry.py      which queues exist, kept in Meta
+    coordinator.py   the queues of one partition of the internal topic: loading, creating, long polls
+    served.py        a queue with its intake and its dead letters; from ready jobs to a response
+    queue.py         one queue at work: locks, acknowledgements, back-off, timers
+    intake.py        reads new messages into a queue: due times and duplicates
+    reading.py       reads the messages of jobs
+    key_order.py     one job at a time for each key
+    dead_letters.py  moves failed jobs to the dead-letter topic, exactly once
+    admin.py         reports, lists, retries and cancels jobs
+    state.py         the durable state and its changes, without I/O
+    job_list.py      millions of jobs in little memory
+    state_log.py     stores the changes, and snapshots
+"""

@@ -1,0 +1,342 @@
+"""The queues in one partition of `__share_group_state`: loading, creating and deleting them, and serving workers.
+
+A queue is stored in the log before it is registered, and unregistered before it is removed from the log. So a queue
+that is only in the log was interrupted halfway, and one that is only in the registry has lost its state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.jobs import Ack, Taken, TakeRequest
+from logmq.broker.queues.queue import Queue, QueueContext
+from logmq.broker.queues.registry import Registration
+from logmq.broker.queues.served import Handout, ServedQueue
+from logmq.broker.queues.state import Created, Deleted, QueueState, Sought
+from logmq.broker.queues.state_log import StateLog
+from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
+from logmq.errors import (
+    GroupHasMembers,
+    GroupInUse,
+    LogMQError,
+    NotCoordinator,
+    OffsetOutOfRange,
+    TooManyQueues,
+    UnknownGroup,
+    UnknownQueue,
+    UnknownTopic,
+)
+from logmq.limits import QUEUE_COUNT_MAX
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.storage.waiters import set_outcome
+from logmq.turns import in_turns, uninterrupted
+
+SHARE = "share"
+"""The type of a group that has queues."""
+
+
+class QueueCoordinator:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, log: StateLog, context: QueueContext) -> None:
+        """The log must be loaded."""
+        self.log = log
+        self._context = context
+        self._broker = context.broker
+        self._registry = context.broker.queue_registry
+        self._queues: dict[tuple[str, str], ServedQueue] = {}
+        """By group and topic."""
+        self._changing = asyncio.Lock()
+        """Held while a queue is created, deleted or registered again."""
+        self._turn = 0
+
+    def __iter__(self) -> Iterator[ServedQueue]:
+        return iter([self._queues[key] for key in sorted(self._queues)])
+
+    async def start(self, registered: Mapping[tuple[str, str], Registration]) -> None:
+        """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
+        states = {(state.group, state.topic): state for state in self.log.queues.values()}
+        for key in sorted({*states, *registered}):
+            state, registration = states.get(key), registered.get(key)
+            is_lost = registration is not None and (state is None or state.version < registration.version)
+            if registration is not None and is_lost:
+                state = await self._start_again(*key, state, registration)
+            assert state is not None
+            if registration is None or registration.version != state.version:
+                await self._register(state, kafka_only=registration is not None and registration.kafka_only)
+            served = self._queues[key] = ServedQueue(Queue(state, self.log, self._context))
+            if is_lost or self.log.damage is not None:
+                cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
+                served.queue.report_problem("state", f"finished jobs may run again: the queue's stored state {cause}")
+            async with served.intake.lock:
+                await served.intake.check_ends()
+
+    async def _start_again(
+        self, group: str, topic: str, old: QueueState | None, registration: Registration
+    ) -> QueueState:
+        starts = dict(registration.starts)
+        with suppress(LogMQError):  # then what has been deleted since is reported as lost
+            partitions = self._broker.topics.get(topic).partitions()
+            await self._broker.refresh_bounds(partitions)
+            for one in partitions:
+                starts[one.index] = max(starts.get(one.index, 0), self._broker.records.bounds(one).log_start_offset)
+        if old is not None:
+            self.log.change(Deleted(old.number))
+        return self._add_state(group, topic, registration.topic_id, registration.version, starts)
+
+    def close(self) -> None:
+        """Stop, because another broker leads the partition now, or this one is stopping."""
+        self.log.close()
+        for (group, _), served in self._queues.items():
+            served.close(NotCoordinator(group))
+
+    # -- creating and deleting ---------------------------------------------------------------------------------------
+
+    def find(self, group: str, topic: str) -> ServedQueue:
+        """The queue of a group for a topic. Raises: UnknownQueue, UnknownTopic."""
+        served = self._queues.get((group, topic))
+        if served is None:
+            self._broker.topics.get(topic)
+            raise UnknownQueue(group, topic)
+        served.queue.topic()
+        return served
+
+    def of_group(self, group: str) -> list[ServedQueue]:
+        """The queues of a group, in the order of their topics."""
+        keys = [(group, topic) for topic in sorted(self._registry.of_group(group))]
+        return [self._queues[key] for key in keys if key in self._queues]
+
+    async def open(self, group: str, topic: str, *, is_kafka: bool) -> ServedQueue:
+        """The queue of a group for a topic, created if necessary.
+
+        Durability: when it returns. Raises: UnknownTopic, GroupInUse, TooManyQueues, DiskFull, Unavailable.
+        """
+        served = self._queues.get((group, topic))
+        if served is not None and not self._is_stale(served):
+            registration = self._registry.of_group(group).get(topic)
+            if registration is not None and (is_kafka or not registration.kafka_only):
+                return served
+        return await uninterrupted(self._open(group, topic, is_kafka))
+
+    async def _open(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
+        await self._broker.topics.find(name)
+        await self._forget_if_stale(group, name)
+        async with self._changing:
+            served = self._queues.get((group, name))
+            if served is None:
+                return await self._create(group, name, is_kafka)
+            registration = self._registry.of_group(group)[name]
+            if registration.kafka_only and not is_kafka:
+                await self._registry.set(group, name, replace(registration, kafka_only=False))
+            return served
+
+    async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
+        broker = self._broker
+        if len(self._registry) >= QUEUE_COUNT_MAX:
+            raise TooManyQueues(QUEUE_COUNT_MAX)
+        with suppress(UnknownGroup):
+            if (kind := (await broker.group_admin.report(group)).overview.type) != SHARE:
+                raise GroupInUse(group, kind)
+        if not broker.alone:  # the group's settings may have been changed a moment ago, at another broker
+            await broker.topics.refresh()
+            await broker.groups.settings.reload()
+        topic = broker.topics.get(name)
+        kafka_only = is_kafka and self._registry.is_kafka_only(group)
+        starts = await self._starts(topic, queue_settings(broker.groups.settings.own(group), kafka_only=kafka_only))
+        state = self._add_state(group, name, topic.id, self._next_version(0), starts)
+        try:
+            await self.log.flush()
+            await self._register(state, kafka_only=is_kafka)
+        except LogMQError:
+            self.log.change(Deleted(state.number))
+            raise
+        if self.log.is_closed:
+            raise NotCoordinator(group)
+        served = self._queues[group, name] = ServedQueue(Queue(state, self.log, self._context))
+        return served
+
+    async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
+        """Where a new queue starts in each partition."""
+        await self._broker.refresh_bounds(topic.partitions())
+        starts = {}
+        for partition in topic.partitions():
+            bounds, offset = self._broker.records.bounds(partition), -1
+            if settings.start == "earliest":
+                offset = bounds.log_start_offset
+            elif settings.start != "latest":
+                time_ms = self._context.clock.now_ms() - start_age_ms(settings.start)
+                offset, _ = await self._broker.find_timestamp(partition, max(0, time_ms))
+            end = bounds.high_watermark if settings.reads_uncommitted else bounds.last_stable_offset
+            starts[partition.index] = end if offset < 0 else max(offset, bounds.log_start_offset)
+        return starts
+
+    def _add_state(self, group: str, topic: str, topic_id: int, version: int, starts: Mapping[int, int]) -> QueueState:
+        number = self.log.next_number()
+        self.log.change(Created(number, group, topic, topic_id, version))
+        for index, offset in starts.items():
+            self.log.change(Sought(number, index, offset, version))
+        return self.log.queues[number]
+
+    def _next_version(self, version: int) -> int:
+        return max(version + 1, self._context.clock.now_ms())
+
+    async def _register(self, state: QueueState, *, kafka_only: bool) -> None:
+        starts = {index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())}
+        await self._registry.set(
+            state.group, state.topic, Registration(state.topic_id, state.version, kafka_only, starts)
+        )
+
+    async def delete(self, group: str, topic: str | None) -> None:
+        """Delete one queue of a group, or all. Durability: when it returns. Raises: GroupHasMembers, Unavailable."""
+        async with self._changing:
+            chosen = self.of_group(group) if topic is None else [self.find(group, topic)]
+            for served in chosen:
+                self._check_idle(served)
+            for served in chosen:
+                await self._remove(served, UnknownQueue(group, served.queue.state.topic))
+
+    async def _remove(self, served: ServedQueue, error: LogMQError) -> None:
+        state = served.queue.state
+        await self._registry.set(state.group, state.topic, None)
+        del self._queues[state.group, state.topic]
+        served.close(error)
+        self.log.change(Deleted(state.number))
+        await self.log.flush()
+
+    def _check_idle(self, served: ServedQueue) -> None:
+        """Raises: GroupHasMembers."""
+        queue = served.queue
+        queue.advance()
+        if not self._is_stale(served) and (
+            queue.waiters or any(one.running for one in queue.state.partitions.values())
+        ):
+            raise GroupHasMembers(queue.state.group)
+
+    def _is_stale(self, served: ServedQueue) -> bool:
+        """Whether its topic has been deleted, as far as this broker knows."""
+        try:
+            return self._broker.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
+        except UnknownTopic:
+            return True
+
+    async def _forget_if_stale(self, group: str, topic: str) -> None:
+        served = self._queues.get((group, topic))
+        if served is not None and self._is_stale(served):
+            await self._broker.topics.refresh()
+            async with self._changing:
+                if self._queues.get((group, topic)) is served and self._is_stale(served):
+                    await self._remove(served, UnknownTopic(topic))
+
+    async def seek(self, group: str, name: str, offsets: Mapping[int, int]) -> None:
+        """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
+
+        Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
+        """
+        partitions = [TopicPartition(name, index) for index in offsets]
+        await self._broker.topics.find(name)
+        await self._broker.refresh_bounds(partitions)
+        for partition in partitions:
+            self._broker.topics.check_partition(partition)
+            bounds = self._broker.records.bounds(partition)
+            if not 0 <= offsets[partition.index] <= bounds.high_watermark:
+                raise OffsetOutOfRange(offsets[partition.index], bounds.log_start_offset, bounds.high_watermark)
+        served = await self.open(group, name, is_kafka=True)
+        state = served.queue.state
+        async with self._changing, served.intake.lock, served.dead_letters.lock:
+            served.queue.topic()
+            self._check_idle(served)
+            version = self._next_version(state.version)
+            for partition in partitions:
+                start = max(offsets[partition.index], self._broker.records.bounds(partition).log_start_offset)
+                self.log.change(Sought(state.number, partition.index, start, version))
+            served.queue.forget_order()
+            served.intake.restart()
+            await self.log.flush()
+            await self._register(state, kafka_only=self._registry.of_group(group)[name].kafka_only)
+
+    async def tidy(self) -> None:
+        """Delete the queues of deleted topics, and do each queue's periodic work. To be called every second or so."""
+        async for key in in_turns(list(self._queues)):
+            with suppress(LogMQError):  # the next round tries again
+                await self._forget_if_stale(*key)
+                served = self.find(*key)
+                served.queue.advance()
+                served.intake.tidy()
+
+    # -- workers -----------------------------------------------------------------------------------------------------
+
+    async def take(self, group: str, request: TakeRequest) -> list[Taken]:
+        """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + request.wait_ms / 1000
+        while True:
+            queues = [await self.open(group, topic, is_kafka=request.is_kafka) for topic in request.topics]
+            try:
+                taken = await self._take_ready(queues, request)
+                if taken or loop.time() >= deadline or not await self._wait(queues, request, deadline):
+                    return taken
+            except BaseException:
+                for served in queues:
+                    served.queue.wake()  # it may have been woken for a job that it will not take
+                raise
+
+    async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
+        handout, needs_commit = Handout(request), not self._broker.alone
+        self._turn += 1
+        try:
+            for number in range(len(queues)):
+                if not handout.is_full:
+                    served = queues[(self._turn + number) % len(queues)]
+                    await served.take(handout)
+                    needs_commit |= served.queue.settings.is_ordered
+            # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the
+            # end of a key's previous job must be durable before the next one starts.
+            if handout.taken and needs_commit:
+                await self.log.flush()
+        except BaseException:
+            handout.give_back()
+            raise
+        for served in queues:
+            served.queue.wake()
+        return handout.taken
+
+    async def _wait(self, queues: list[ServedQueue], request: TakeRequest, deadline: float) -> bool:
+        """Wait until there may be a job for the request; False if the deadline comes first."""
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[bool] = loop.create_future()
+        timer = loop.call_later(deadline - loop.time(), set_outcome, waiter, False, None)
+        try:
+            for served in queues:
+                served.queue.waiters[waiter] = request
+                served.intake.watch_again()
+                served.queue.wake()
+            return await waiter
+        finally:
+            timer.cancel()
+            for served in queues:
+                served.queue.waiters.pop(waiter, None)
+
+    async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
+        """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
+        errors: list[LogMQError | None] = []
+        failing: list[ServedQueue] = []
+        for ack in acks:
+            try:
+                served = self.find(group, ack.topic)
+                served.queue.advance()
+                dead_before = served.queue.counters.dead
+                served.queue.acknowledge(worker, ack)
+            except LogMQError as error:
+                errors.append(error)
+                continue
+            errors.append(None)
+            if served.queue.counters.dead > dead_before:
+                failing.append(served)
+        await self.log.flush()  # also for a refusal: a client may take "already finished" for a confirmation
+        for served in failing:
+            await served.dead_letters.wait()
+        return errors

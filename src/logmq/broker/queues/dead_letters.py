@@ -1,0 +1,301 @@
+"""Moves failed jobs to the dead-letter topic exactly once, and reads them back.
+
+The topic may be led by another broker, or be missing or full, so a move has three steps:
+
+    1. store `Moving`    which jobs go where, under which producer id and epoch
+    2. append them       as one batch of that idempotent producer
+    3. store `Buried`    their offsets in the dead-letter topic
+
+After a crash, whoever loads the queue repeats step 2, and the topic recognizes the batch if it has it already. Until
+step 3 the jobs are listed as dead, are never handed out, and keep retention from deleting their messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from itertools import repeat
+
+from msgspec.structs import replace
+
+from logmq.broker.consuming.records import size_of
+from logmq.broker.queues.job_list import NEVER, Columns, Entry
+from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.state import Buried, Destination, Failure, Move, Moving
+from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.errors import (
+    InvalidSetting,
+    KeyMissing,
+    LogMQError,
+    MessageTooLarge,
+    ProducerError,
+    TopicExists,
+    UnknownTopic,
+    ValuesOnly,
+)
+from logmq.limits import DEAD_LETTER_RETRY_S, DEAD_LETTERS_AT_ONCE, GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records.records import BatchRecord, batch_of, encode_fields
+from logmq.storage.calls import all_stored
+from logmq.storage.engine import Append, ProducerBatch
+from logmq.storage.waiters import set_outcome
+
+HEADER_PREFIX = "__dlq.errors."
+"""Of the headers that a dead letter gets. All but `timestamp` are those of Kafka (KIP-1191)."""
+REASON_HEADER = HEADER_PREFIX + "message"
+_TIME_HEADER = HEADER_PREFIX + "timestamp"
+
+_HEADROOM_SIZE = 16 * KIB
+"""By how much a dead letter may be larger than its message."""
+_EPOCH_MAX = 32_000
+
+
+def dead_letter_topic(group: str, topic: str, setting: str) -> str | None:
+    """The name of a queue's dead-letter topic, for this value of its group's setting."""
+    if setting != AUTOMATIC:
+        return setting or None
+    name = f"dlq.{topic}.{group}"
+    legal = re.sub(r"[^A-Za-z0-9._-]", "_", name)
+    if legal == name and len(name) <= TOPIC_NAME_SIZE_MAX:
+        return name
+    return f"{legal[: TOPIC_NAME_SIZE_MAX - 9]}-{sha256(name.encode()).hexdigest()[:8]}"
+
+
+def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
+    """The message that a dead letter was made from."""
+    sent = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
+    headers = tuple([header for header in letter.headers if not header[0].startswith(HEADER_PREFIX)])
+    return replace(letter, offset=offset, timestamp_ms=int(sent[-1]) if sent else -1, headers=headers)
+
+
+class DeadLetters:
+    """The dead letters of one queue. Belongs to the event loop's thread."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.lock = asyncio.Lock()
+        """Held during a move, and by whoever else changes failed jobs."""
+        self._queue = queue
+        self._state = queue.state
+        self._broker = queue.context.broker
+        self._task: asyncio.Task[None] | None = None
+        self._waiting: list[asyncio.Future[None]] = []
+        self._producer: tuple[int, int] | None = None
+        """The id and the last epoch. Each move has a new epoch, which fences any late copy of an earlier one."""
+        self._starts: dict[Destination, int] = {}
+        """Where each dead-letter partition began when it was last checked."""
+        queue.on_failed = self.start
+        self.start()
+
+    def close(self) -> None:
+        """Stop moving."""
+        if self._task is not None:
+            self._task.cancel()
+        self._release(self._waiting)
+
+    def topic_name(self) -> str | None:
+        """The dead-letter topic that the settings name now."""
+        return dead_letter_topic(self._state.group, self._state.topic, self._queue.settings.dead_letter_topic)
+
+    def start(self) -> None:
+        """Move the failed jobs in the background."""
+        if self._task is None and self._queue.closed is None and self._has_work():
+            self._task = asyncio.ensure_future(self._run())
+
+    async def wait(self) -> None:
+        """Wait until the jobs that have failed so far are moved, unless something is in the way."""
+        if self._task is not None and "dead letters" not in self._queue.problems and self._queue.closed is None:
+            self._waiting.append(asyncio.get_running_loop().create_future())
+            await self._waiting[-1]
+
+    def _has_work(self) -> bool:
+        return self._state.move is not None or any(jobs.failed for jobs in self._state.partitions.values())
+
+    def _release(self, waiting: list[asyncio.Future[None]]) -> None:
+        for future in waiting:
+            set_outcome(future, None, None)
+
+    async def _run(self) -> None:
+        while self._has_work():
+            waiting, self._waiting = self._waiting, []
+            try:
+                async with self.lock:
+                    await self._move_all()
+            except LogMQError as error:
+                problem = f"dead letters stay in the queue until they can be stored in {self.topic_name()}: {error}"
+                self._queue.report_problem("dead letters", problem)
+                self._release(waiting + self._waiting)
+                await asyncio.sleep(DEAD_LETTER_RETRY_S)
+            else:
+                self._queue.problems.pop("dead letters", None)
+            finally:
+                self._release(waiting)
+        self._queue.problems.pop("dead letters", None)
+        self._release(self._waiting)
+        self._task, self._waiting = None, []
+
+    # -- moving ------------------------------------------------------------------------------------------------------
+
+    async def _move_all(self) -> None:
+        """Move the jobs that have failed by now. Raises: LogMQError, after moving all that can be moved."""
+        if self._state.move is not None:
+            await self._resume(self._state.move)
+        self._queue.advance()
+        failed = {index: sorted(jobs.failed) for index, jobs in self._state.partitions.items() if jobs.failed}
+        if (name := self.topic_name()) is None:
+            for index, offsets in failed.items():
+                self._queue.finish(index, offsets)
+            return
+        target, refusal = await self._open_target(name), None
+        for index, offsets in failed.items():
+            position = 0
+            while position < len(offsets):
+                letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
+                position += len(letters)
+                refusals = {offset: _refusal(target, letter) for offset, letter in letters.items()}
+                refusal = next(filter(None, refusals.values()), refusal)
+                if fitting := {offset: letters[offset] for offset, error in refusals.items() if error is None}:
+                    await self._move(index, fitting, Destination(name, target.id, index % target.partition_count))
+        if refusal is not None:
+            raise refusal
+
+    async def _open_target(self, name: str) -> TopicMetadata:
+        source, topics = self._queue.topic(), self._broker.topics
+        if name == source.name:
+            raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
+        try:
+            target = await topics.find(name)
+        except UnknownTopic:
+            if self._queue.settings.dead_letter_topic != AUTOMATIC:
+                raise
+            size = min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)
+            overrides = {
+                "max.message.bytes": str(size),
+                "cleanup.policy": "delete",
+                "retention.ms": "none",
+                "retention.bytes": "none",
+            }
+            with suppress(TopicExists):
+                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=overrides)
+            target = await topics.find(name)
+        target = await self._broker.choose_format(target, lambda _: True)
+        if target.format is Format.PLAIN:
+            raise ValuesOnly(name, "headers", "headers")
+        return target
+
+    async def _letters(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
+        """The dead letters for the first of these failed jobs, as many as make a batch."""
+        records = await self.messages(index, offsets)
+        failed = self._state.partitions[index].failed
+        return {offset: self._letter(index, offset, record, failed[offset]) for offset, record in records.items()}
+
+    def _letter(self, index: int, offset: int, record: BatchRecord | None, failure: Failure) -> BatchRecord:
+        facts = {"topic": self._state.topic, "partition": index, "offset": offset, "group": self._state.group}
+        facts |= {"delivery.count": failure.attempts, "message": failure.reason}
+        if record is not None and record.timestamp_ms >= 0:
+            facts["timestamp"] = record.timestamp_ms
+        added = tuple([(HEADER_PREFIX + name, str(fact).encode(errors="replace")) for name, fact in facts.items()])
+        if record is None or not self._queue.settings.copies_dead_letters:
+            return BatchRecord(0, 0, None, None, added)
+        return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
+
+    async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
+        if self._producer is None or self._producer[1] >= _EPOCH_MAX:
+            self._producer = await self._broker.producer_ids.next(), -1
+        self._producer = self._producer[0], self._producer[1] + 1
+        move = Move(index, list(letters), destination, *self._producer)
+        self._queue.log.change(Moving(self._state.number, move))
+        await self._append(move, list(letters.values()))
+
+    async def _resume(self, move: Move) -> None:
+        """Finish a move that was interrupted, or give it up if it can no longer have an effect."""
+        letters: dict[int, BatchRecord] = {}
+        if await self._topic_of(move.destination) is not None:
+            while len(letters) < len(move.offsets):
+                letters |= await self._letters(move.partition, move.offsets[len(letters) :])
+            with suppress(ProducerError):  # only a state that was lost and is out of date can have an old epoch
+                await self._append(move, list(letters.values()))
+        if self._state.move is not None:
+            self._queue.log.change(Moving(self._state.number, None))
+
+    async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
+        await self._queue.log.flush()
+        count, now_ms = len(letters), self._queue.context.clock.now_ms()
+        keys, values, headers = zip(*[(one.key, one.value, one.headers) for one in letters], strict=True)
+        data = batch_of(
+            body=encode_fields(keys, values, headers, [0] * count, range(count)),
+            base_offset=0,
+            last_offset_delta=count - 1,
+            record_count=count,
+            base_timestamp_ms=now_ms,
+            max_timestamp_ms=now_ms,
+            producer=(move.producer_id, move.epoch, 0),
+        )
+        partition = TopicPartition(move.destination.topic, move.destination.partition)
+        append = Append(
+            partition, data, (0,), (0,), count, now_ms, ProducerBatch(move.producer_id, move.epoch, 0, count)
+        )
+        (place,) = all_stored(await self._broker.records.append([append]))
+        failed = self._state.partitions[move.partition].failed
+        attempts = [failed[offset].attempts for offset in move.offsets]
+        jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
+        self._queue.log.change(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
+
+    # -- reading -----------------------------------------------------------------------------------------------------
+
+    async def _topic_of(self, destination: Destination) -> TopicMetadata | None:
+        """None if it has been deleted."""
+        try:
+            topic = await self._broker.topics.find(destination.topic)
+        except UnknownTopic:
+            return None
+        return topic if topic.id == destination.topic_id else None
+
+    async def letter_at(self, destination: Destination, offset: int) -> BatchRecord | None:
+        """The dead letter at an offset of the dead-letter topic; None if it is gone. Raises: Unavailable."""
+        if (topic := await self._topic_of(destination)) is None:
+            return None
+        return (await self._queue.context.reader.records(topic, destination.partition, [offset], 1))[offset]
+
+    async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
+        """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
+        for destination, revived in list(self._state.partitions[index].revived.items()):
+            if (entry := revived.get(offset)) and (letter := await self.letter_at(destination, entry[1])):
+                has_message = letter.key is not None or letter.value is not None
+                return original_of(letter, offset) if has_message else None
+        return None
+
+    async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
+        """The messages of the first of these jobs, from the topic or else from their dead letters."""
+        records = await self._queue.context.reader.records(self._queue.topic(), index, offsets, READ_SIZE)
+        return {offset: record or await self.stand_in(index, offset) for offset, record in records.items()}
+
+    def entries(self, index: int, start: int = 0) -> list[Iterator[tuple[Entry, Destination]]]:
+        """For each dead-letter topic, the dead jobs of a partition from the offset `start` on."""
+        dead = self._state.partitions[index].dead
+        return [zip(jobs.entries(start), repeat(destination)) for destination, jobs in dead.items()]
+
+    async def forget_deleted(self) -> None:
+        """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
+        partitions = self._state.partitions
+        for destination in {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}:
+            partition, start = TopicPartition(destination.topic, destination.partition), NEVER
+            if await self._topic_of(destination) is not None:
+                await self._broker.refresh_bounds([partition])
+                start = self._broker.records.bounds(partition).log_start_offset
+            if start > self._starts.get(destination, 0):
+                self._starts[destination] = start
+                for index, jobs in partitions.items():
+                    if gone := [offset for offset, at, _ in jobs.dead[destination].entries() if at < start]:
+                        self._queue.finish(index, gone)
+
+
+def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:
+    """Why the dead-letter topic cannot take this letter; None if it can."""
+    if (size := size_of(letter)) > target.settings.message_size_max_bytes:
+        return MessageTooLarge(size, target.settings.message_size_max_bytes)
+    if target.settings.is_compacted and letter.key is None:
+        return KeyMissing(target.name)
+    return None

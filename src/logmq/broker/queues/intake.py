@@ -1,0 +1,388 @@
+"""Reads new messages into a queue, and decides for each whether it is ready, delayed or a duplicate.
+
+A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
+while enough jobs are ready, so a long backlog stays on disk. Batches without job headers are not decoded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from logmq.broker.queues.job_list import Columns
+from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.reading import Window
+from logmq.broker.queues.state import Failure, Purged, Scanned, Sought
+from logmq.errors import Damaged, InvalidJobHeader, LogMQError, NotLeader, OffsetOutOfRange, UnreadableBatch
+from logmq.limits import DECOMPRESSED_SIZE_MAX, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
+from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
+from logmq.records.batches import CONTROL, HEADER_SIZE, RECORD_SIZE_MIN, BatchHeader
+from logmq.records.compression import CannotDecompress, decompress
+from logmq.records.job_headers import may_have_job_headers, read_job_headers
+from logmq.records.records import MalformedRecord, decode
+
+_READ_AHEAD_MIN = 1_000
+"""For each partition, however many there are."""
+_IDLE_AFTER_S = 1.0
+_IDLE_PAUSE_S = 0.05
+"""A queue without workers reads its topic this often at most, rather than after every commit."""
+_INLINE_COUNT_MAX = 500
+"""Compressed records that are examined on the event loop."""
+_KEYS_AT_ONCE = 2_000
+
+
+class _Run(NamedTuple):
+    """Consecutive messages that are ready at once."""
+
+    offsets: Sequence[int]
+    time_ms: int
+
+
+class _Message(NamedTuple):
+    """A message that needs a closer look."""
+
+    offset: int
+    time_ms: int
+    key: bytes | None
+    due_ms: int | None = None
+    dedup_id: bytes | None = None
+    error: str = ""
+
+
+def _examine(window: Window, cursor: int, *, needs_keys: bool) -> list[_Run | _Message | UnreadableBatch]:
+    """What a chunk has from `cursor` on. It may run on any thread."""
+    if window.is_plain:
+        offsets = [offset for offset in window.offsets if offset >= cursor]
+        return [_Run(offsets, window.commit_time_ms(offsets[0]))] if offsets else []
+    data = window.chunk.data
+    needs_records = needs_keys or may_have_job_headers(data)
+    found: list[_Run | _Message | UnreadableBatch] = []
+    for position, header in window.headers:
+        if header.attributes & CONTROL or not header.record_count or header.next_offset <= cursor:
+            continue
+        batch = data[position : position + header.size] if needs_records or header.compression else b""
+        try:
+            if (
+                header.record_count > header.last_offset_delta
+                and not needs_keys
+                and not _has_job_headers(header, batch)
+            ):
+                found.append(_Run(range(max(cursor, header.base_offset), header.next_offset), header.max_timestamp_ms))
+            else:
+                batch = batch or data[position : position + header.size]
+                found += [message for message in _messages(header, batch) if message.offset >= cursor]
+        except (MalformedRecord, CannotDecompress) as error:
+            found.append(UnreadableBatch(header.base_offset, header.next_offset, str(error)))
+    return found
+
+
+def _has_job_headers(header: BatchHeader, batch: bytes) -> bool:
+    """Raises: MalformedRecord, CannotDecompress."""
+    if not header.compression:
+        return may_have_job_headers(batch)
+    body = decompress(header.compression, batch[HEADER_SIZE:], DECOMPRESSED_SIZE_MAX)
+    if header.record_count > len(body) // RECORD_SIZE_MIN:
+        raise MalformedRecord(f"{len(body)} bytes cannot hold {header.record_count} records")
+    return may_have_job_headers(body)
+
+
+def _messages(header: BatchHeader, batch: bytes) -> Iterator[_Message]:
+    """Raises: MalformedRecord, CannotDecompress."""
+    next_offset, end = header.base_offset, header.next_offset
+    for record in decode(batch, DECOMPRESSED_SIZE_MAX):
+        if not next_offset <= record.offset < end:
+            raise MalformedRecord("the offsets of its records are out of order")
+        next_offset, sent_ms = record.offset + 1, min(max(0, record.timestamp_ms), 1 << 62)
+        try:
+            yield _Message(record.offset, sent_ms, record.key, *read_job_headers(record.headers, sent_ms))
+        except InvalidJobHeader as error:
+            yield _Message(record.offset, sent_ms, None, error=str(error))
+
+
+class Intake:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.lock = asyncio.Lock()
+        """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
+        self.taken_s = float("-inf")
+        """When a worker last asked for jobs."""
+        self._queue = queue
+        self._state = queue.state
+        self._broker = queue.context.broker
+        self._clock = queue.context.clock
+        self._arrived_ms: dict[int, int] = {}
+        """For each partition, a time before which none of its unread messages arrived."""
+        self._frame_size = 100.0
+        """The average size of the last messages of a plain topic."""
+        self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
+        """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
+        self._task = asyncio.ensure_future(self._follow())
+
+    def close(self) -> None:
+        """Stop following the topic."""
+        self._task.cancel()
+
+    # -- where the partitions stand ----------------------------------------------------------------------------------
+
+    def _bounds(self, index: int) -> Bounds | None:
+        """None if another broker leads the partition and has not been asked yet."""
+        try:
+            return self._broker.records.bounds(TopicPartition(self._state.topic, index))
+        except NotLeader:
+            return None
+
+    def end_of(self, bounds: Bounds) -> int:
+        """The offset up to which the queue may read a partition."""
+        return bounds.high_watermark if self._queue.settings.reads_uncommitted else bounds.last_stable_offset
+
+    def _behind(self, indexes: Collection[int]) -> list[int]:
+        """Those of these partitions that may have unread messages."""
+        behind = []
+        for index in indexes:
+            bounds = self._bounds(index)
+            if bounds is None or self._state.partitions[index].cursor < self.end_of(bounds):
+                behind.append(index)
+            else:
+                self._arrived_ms[index] = self._clock.now_ms()
+        return behind
+
+    def unread_count(self, topic: TopicMetadata, index: int) -> int:
+        """About how many messages of a partition have not been read yet."""
+        bounds = self._bounds(index)
+        count = 0 if bounds is None else bounds.lag(self._state.partitions[index].cursor)
+        return -int(-count // self._frame_size) if topic.format is Format.PLAIN else count
+
+    def _with_capacity(self, topic: TopicMetadata) -> list[int]:
+        """The partitions in which the queue reads ahead."""
+        count_max = max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
+        return [
+            index for index in range(topic.partition_count) if self._state.partitions[index].ready.count < count_max
+        ]
+
+    async def refresh(self) -> TopicMetadata:
+        """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
+        await self._broker.refresh_bounds(self._queue.topic().partitions())
+        return self._queue.topic()
+
+    # -- on request --------------------------------------------------------------------------------------------------
+
+    async def fill(self, partitions: Collection[int] | None, count: int) -> None:
+        """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
+        queue = self._queue
+        topic = queue.topic() if self._broker.alone or queue.ready_count(partitions) else await self.refresh()
+        indexes = range(topic.partition_count) if partitions is None else partitions
+        behind = self._behind(indexes)
+        ends = {index: self.end_of(bounds) for index in behind if (bounds := self._bounds(index))}
+        while behind:
+            await self._read(behind)
+            if queue.ready_count(partitions) >= count:
+                return
+            behind = [index for index in behind if self._state.partitions[index].cursor < ends.get(index, 0)]
+            if behind:
+                await asyncio.sleep(0)
+
+    async def read_ahead(self) -> None:
+        """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
+        topic = await self.refresh()
+        for index in range(topic.partition_count):
+            end = self.end_of(self._bounds(index) or Bounds(0, 0, 0, 0))
+            while self._state.partitions[index].cursor < end and index in self._with_capacity(topic):
+                await self._read([index])
+                await asyncio.sleep(0)
+
+    async def read_through(self, index: int, offset: int) -> None:
+        """Read a partition up to and including this offset, or to its end. Raises: as `fill`."""
+        while self._state.partitions[index].cursor <= offset and self._behind([index]):
+            await self._read([index])
+            await asyncio.sleep(0)
+
+    async def read_keys(self) -> None:
+        """Build the chains of keys from the messages of all unfinished jobs. Raises: as `fill`."""
+        queue = self._queue
+        async with self.lock:
+            if queue.order is not None:
+                return
+            keys = {index: await self._keys_of(index) for index in list(self._state.partitions)}
+            queue.order = defaultdict(KeyOrder)
+            for index, key_of in keys.items():
+                for offset in self._unfinished(index):  # again, as some may have finished meanwhile
+                    if offset in key_of:
+                        queue.order[index].add(offset, key_of[offset])
+                queue.block_followers(index, key_of)
+
+    def _unfinished(self, index: int) -> list[int]:
+        """The running jobs, which come first in their chains, and then the waiting ones."""
+        jobs = self._state.partitions[index]
+        return sorted(jobs.running) + sorted([entry[0] for waiting in jobs.waiting for entry in waiting.entries()])
+
+    async def _keys_of(self, index: int) -> dict[int, bytes]:
+        offsets, position, keys = sorted(self._unfinished(index)), 0, {}
+        while position < len(offsets):
+            some = offsets[position : position + _KEYS_AT_ONCE]
+            records = await self._queue.context.reader.records(self._queue.topic(), index, some, READ_SIZE)
+            keys.update({offset: one.key for offset, one in records.items() if one and one.key is not None})
+            position += len(records)
+            await asyncio.sleep(0)
+        return keys
+
+    # -- in the background -------------------------------------------------------------------------------------------
+
+    async def _follow(self) -> None:
+        while True:
+            try:
+                indexes = self._with_capacity(self._queue.topic())
+                if behind := self._behind(indexes):
+                    await self._read(behind)
+                    is_idle = not self._queue.waiters and self._clock.monotonic() > self.taken_s + _IDLE_AFTER_S
+                    await asyncio.sleep(_IDLE_PAUSE_S if is_idle and not self._behind(behind) else 0)
+                else:
+                    await self._wait(indexes)
+            except LogMQError:
+                await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
+
+    async def _wait(self, indexes: list[int]) -> None:
+        cursors = {TopicPartition(self._state.topic, index): self._state.partitions[index].cursor for index in indexes}
+        uncommitted = self._queue.settings.reads_uncommitted
+        try:
+            async with asyncio.timeout(None) as timeout:
+                self._watch = timeout, indexes, uncommitted
+                if cursors:
+                    await self._broker.records.wait_any(cursors, None, uncommitted=uncommitted)
+                else:
+                    await asyncio.get_running_loop().create_future()
+        except TimeoutError:
+            pass
+        finally:
+            self._watch = None
+
+    def watch_again(self) -> None:
+        """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
+        indexes = self._with_capacity(self._queue.topic())
+        if self._watch is not None and self._watch[1:] != (indexes, self._queue.settings.reads_uncommitted):
+            self._interrupt()
+
+    def restart(self) -> None:
+        """Follow the topic from the cursors, which someone else has moved."""
+        self._arrived_ms.clear()
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        if self._watch is not None:
+            self._watch[0].reschedule(0)
+            self._watch = None
+
+    def tidy(self) -> None:
+        """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
+        topic, state = self._queue.topic(), self._state
+        self.watch_again()
+        for index, jobs in state.partitions.items():
+            start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
+            if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
+                before = jobs.waiting_count
+                self._queue.log.change(Purged(state.number, index, start, ready=True, delayed=True))
+                self._queue.forget_order()
+                self.report_lost(before - jobs.waiting_count, f"partition {index} was cut off at offset {start}")
+        behind = self._behind(range(topic.partition_count))
+        horizon_ms = min([self._arrived_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
+        ids, oldest_ms = state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
+        while ids and next(iter(ids.values())) <= oldest_ms:
+            ids.popitem(last=False)
+
+    async def check_ends(self) -> None:
+        """Move back any cursor that is beyond its log, as after a restore: new messages will have those offsets."""
+        with suppress(LogMQError):
+            await self.refresh()
+            for index, jobs in list(self._state.partitions.items()):
+                if (bounds := self._bounds(index)) and jobs.cursor > (end := bounds.high_watermark):
+                    self.report_lost(jobs.cursor - end, f"partition {index} ends at offset {end}, not {jobs.cursor}")
+                    self._queue.log.change(Sought(self._state.number, index, end, self._state.version, True))
+
+    def report_lost(self, count: int, cause: str) -> None:
+        """Report jobs that cannot be handed out because their messages are gone."""
+        self._queue.counters.lost += count
+        self._queue.report_problem("messages", f"the messages of up to {count} jobs are deleted or unreadable: {cause}")
+
+    # -- reading -----------------------------------------------------------------------------------------------------
+
+    async def _read(self, indexes: list[int]) -> None:
+        """Read one chunk of each of these partitions."""
+        async with self.lock:
+            for index in self._behind(indexes):
+                await self._read_chunk(self._queue.topic(), index)
+        self._queue.wake()
+
+    async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
+        queue, jobs, bounds = self._queue, self._state.partitions[index], self._bounds(index)
+        cursor, reader, order = jobs.cursor, queue.context.reader, queue.order
+        try:
+            window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=queue.settings.reads_uncommitted)
+        except (OffsetOutOfRange, Damaged) as error:
+            end = max(cursor + 1, error.next_offset if isinstance(error, Damaged) else error.log_start_offset)
+            self.report_lost(end - cursor, f"in partition {index}, {error}")
+            queue.log.change(Scanned(self._state.number, index, end))
+            return
+        needs_keys = order is not None
+        if sum([header.record_count for _, header in window.headers if header.compression]) > _INLINE_COUNT_MAX:
+            found = await asyncio.to_thread(_examine, window, cursor, needs_keys=needs_keys)
+        else:
+            found = _examine(window, cursor, needs_keys=needs_keys)
+        queue.topic()  # it may have been replaced while it was read
+        if window.is_plain and window.offsets:
+            self._frame_size = len(window.chunk.data) / len(window.offsets)
+        end = window.chunk.next_offset
+        if end <= cursor and bounds is not None:  # the cursor was set into the middle of the last frame
+            end = self.end_of(bounds) if topic.format is Format.PLAIN else cursor
+        was_empty = not jobs.ready.count
+        self._enter(index, max(cursor, end), found)
+        if was_empty and jobs.ready.count and window.is_complete:
+            reader.keep((topic.id, index), window)
+
+    def _enter(self, index: int, cursor: int, found: list[_Run | _Message | UnreadableBatch]) -> None:
+        queue, now_ms = self._queue, self._clock.now_ms()
+        ready, delayed = Columns(), Columns()
+        ids: dict[bytes, int] = {}
+        failed: dict[int, Failure] = {}
+        arrived_ms = self._arrived_ms.get(index, 0)
+        for item in found:
+            if isinstance(item, UnreadableBatch):
+                self.report_lost(item.next_offset - item.first_offset, f"in partition {index}, {item}")
+                continue
+            # Producers choose their timestamps, so these count only within what the broker itself has seen.
+            arrived_ms = min(now_ms, max(arrived_ms, now_ms if item.time_ms < 0 else item.time_ms))
+            if isinstance(item, _Run):
+                ready.append_run(item.offsets, arrived_ms)
+            elif item.error:
+                failed[item.offset] = Failure(0, item.error, now_ms)
+            elif item.dedup_id is not None and self._is_duplicate(item.dedup_id, arrived_ms, ids):
+                queue.counters.duplicates += 1
+            else:
+                if item.due_ms is not None and item.due_ms > now_ms:
+                    delayed.append(item.offset, item.due_ms)
+                else:
+                    ready.append(item.offset, max(arrived_ms, item.due_ms or 0))
+                if queue.order is not None and item.key is not None:
+                    queue.order[index].add(item.offset, item.key)
+        self._arrived_ms[index] = arrived_ms
+        queue.log.change(Scanned(self._state.number, index, cursor, ready.pack(), delayed.pack(), ids, failed))
+        if queue.order is not None:
+            queue.block_followers(index, ready.offsets)
+        if delayed.offsets:
+            queue.note_due(min(delayed.values))
+        if failed:
+            queue.counters.dead += len(failed)
+            queue.on_failed()
+
+    def _is_duplicate(self, dedup_id: bytes, arrived_ms: int, new_ids: dict[bytes, int]) -> bool:
+        """If it is not, the id is added to `new_ids`."""
+        window_ms = self._queue.settings.dedup_window_ms
+        first_ms = new_ids.get(dedup_id, self._state.dedup_ids.get(dedup_id))
+        if first_ms is not None and abs(arrived_ms - first_ms) < window_ms:
+            return True
+        if window_ms:
+            new_ids[dedup_id] = arrived_ms
+        return False

@@ -1,0 +1,410 @@
+"""One queue at work: it locks jobs for workers, takes their acknowledgements, and moves jobs on as time passes.
+
+Every decision is made and applied without an `await` in between. Locks expire by the monotonic clock, so setting the
+date does not affect them; due times are dates.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable
+from random import Random
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
+from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.reading import JobReader
+from logmq.broker.queues.state import Failed, Failure, Finished, Lock, Locked, PartitionState, QueueState, Requeued
+from logmq.broker.queues.state_log import StateLog
+from logmq.clock import Clock
+from logmq.config.groups import QueueSettings
+from logmq.errors import InvalidJobRequest, JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
+from logmq.limits import JOB_ERRORS_KEPT_MAX
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.storage.waiters import set_outcome
+
+if TYPE_CHECKING:
+    from logmq.broker.broker import BrokerCore
+
+_log = logging.getLogger(__name__)
+
+RANDOM = Random()
+"""For jitter and lock tokens. Simulations seed it."""
+
+_JITTER = 0.25
+_TIMER_MAX_S = 1.0
+"""A queue with delayed jobs looks at the date at least this often, since it may be set."""
+_TIMER_MIN_S = 0.005
+_SWEEP_PAUSE_S = 0.05
+"""The shortest time between two searches for expired locks, which look at all running jobs."""
+_PROMOTED_BLOCKS = 16
+"""Blocks of delayed jobs that become ready in one turn of the loop."""
+_SUSPECT_ATTEMPTS = 2
+
+
+class QueueContext(Struct, frozen=True):
+    """What the queues of a broker share."""
+
+    broker: BrokerCore
+    clock: Clock
+    reader: JobReader
+    settings_of: Callable[[str], QueueSettings]
+
+
+class Queue:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, state: QueueState, log: StateLog, context: QueueContext) -> None:
+        """Locks that were loaded start again, except those of Kafka clients, whose sessions have ended."""
+        self.state = state
+        self.log = log
+        self.context = context
+        self.settings = context.settings_of(state.group)
+        self.counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
+        self.problems: dict[str, str] = {}
+        """The latest problem of each kind."""
+        self.errors: dict[JobId, str] = {}
+        """Why the last attempt failed, for the jobs that failed most recently."""
+        self.order: dict[int, KeyOrder] | None = None
+        """By partition. None unless the group runs keys in order and the keys have been read."""
+        self.waiters: dict[asyncio.Future[bool], TakeRequest] = {}
+        """The long polls, oldest first."""
+        self.on_failed: Callable[[], None] = lambda: None
+        """Called when there are new jobs for the dead-letter topic."""
+        self.closed: LogMQError | None = None
+        self._clock = context.clock
+        self._token = RANDOM.randrange(1 << 36, 1 << 39)
+        self._due_ms = 0
+        self._expiry_s = float("inf")
+        """Nothing is due, and no lock expires, before these times."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = float("inf")
+        for lock in [lock for jobs in state.partitions.values() for lock in jobs.locks()]:
+            if lock.is_kafka:
+                self.give_back(lock, list(lock.attempts))
+            else:
+                self._start_lock(lock)
+        self._set_timer(0.0)
+
+    def close(self, error: LogMQError) -> None:
+        """Stop the timer and wake the long polls. Calls that are in progress fail with `error`."""
+        self.closed = error
+        if self._timer is not None:
+            self._timer.cancel()
+        for waiter in self.waiters:
+            set_outcome(waiter, True, None)
+
+    def topic(self) -> TopicMetadata:
+        """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
+        if self.closed is not None:
+            raise self.closed.with_traceback(None)
+        topic = self.context.broker.topics.get(self.state.topic)
+        if topic.id != self.state.topic_id:
+            raise UnknownTopic(topic.name)
+        return topic
+
+    def report_problem(self, kind: str, message: str) -> None:
+        """Log a problem, unless it is known already, and show it in reports."""
+        if self.problems.get(kind) != message:
+            self.problems[kind] = message
+            _log.error("%s", message, extra={"group": self.state.group, "topic": self.state.topic})
+
+    # -- time --------------------------------------------------------------------------------------------------------
+
+    def advance(self) -> None:
+        """Adopt changed settings, expire locks, and make due jobs ready. To be called before each operation."""
+        settings = self.context.settings_of(self.state.group)
+        if settings is not self.settings:
+            self.settings = settings
+            if not settings.is_ordered:
+                self.forget_order()
+            self.wake()
+        if self._clock.monotonic() >= self._expiry_s:
+            self._expire_locks()
+        if self._due_ms != NEVER and (now_ms := self._clock.now_ms()) >= self._due_ms:
+            self._promote(now_ms)
+
+    @property
+    def has_due_jobs(self) -> bool:
+        """Whether the next `advance` would make more jobs ready."""
+        return self._due_ms <= self._clock.now_ms()
+
+    def note_due(self, due_ms: int) -> None:
+        """Make sure that the timer runs at this time."""
+        if due_ms < self._due_ms:
+            self._due_ms = due_ms
+            self._set_timer(min(_TIMER_MAX_S, (due_ms - self._clock.now_ms()) / 1000))
+
+    def _set_timer(self, delay_s: float) -> None:
+        time_s = self._clock.monotonic() + delay_s
+        if time_s < self._timer_s and self.closed is None:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_s = time_s
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, delay_s), self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer, self._timer_s = None, float("inf")
+        self.advance()
+        delay_s = self._expiry_s - self._clock.monotonic()
+        if self._due_ms != NEVER:
+            delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
+        self._set_timer(max(_TIMER_MIN_S, delay_s))
+
+    def _promote(self, now_ms: int) -> None:
+        for jobs in self.state.partitions.values():
+            for _ in range(_PROMOTED_BLOCKS):
+                if jobs.delayed.wake_ms() > now_ms:
+                    break
+                jobs.ready.add(jobs.delayed.pop_due(now_ms))
+        self._due_ms = min([jobs.delayed.wake_ms() for jobs in self.state.partitions.values()], default=NEVER)
+        self.wake()
+
+    def _expire_locks(self) -> None:
+        now_s, now_ms = self._clock.monotonic(), self._clock.now_ms()
+        locks = [lock for jobs in self.state.partitions.values() for lock in jobs.locks()]
+        next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
+        self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
+        for lock in locks:
+            if lock.expires_s <= now_s:
+                self.counters.expired += len(lock.attempts)
+                reason = f"the lock of worker {lock.worker} expired after {lock.duration_ms} ms"
+                self._retry(lock, list(lock.attempts), reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
+        self.wake()
+
+    # -- handing out jobs --------------------------------------------------------------------------------------------
+
+    def ready_count(self, partitions: Collection[int] | None) -> int:
+        """How many jobs are ready in these partitions, or in all."""
+        count = 0
+        for index, jobs in self.state.partitions.items():
+            if partitions is None or index in partitions:
+                count += jobs.ready.count
+        return count
+
+    def _capacity(self, jobs: PartitionState) -> int:
+        """How many more jobs of a partition may run."""
+        capacity = self.settings.partition_locks_max - len(jobs.running)
+        if self.settings.running_max is None:
+            return capacity
+        running = sum([len(one.running) for one in self.state.partitions.values()])
+        return min(capacity, self.settings.running_max - running)
+
+    def _available(self, partitions: Collection[int] | None) -> int:
+        return sum(
+            [
+                max(0, min(jobs.ready.count, self._capacity(jobs)))
+                for index, jobs in self.state.partitions.items()
+                if jobs.ready.count and (partitions is None or index in partitions)
+            ]
+        )
+
+    def wake(self) -> None:
+        """Wake as many long polls as it takes to hand out the available jobs. Each calls this again when it ends."""
+        if not self.waiters or (available := self._available(None)) <= 0:
+            return
+        woken = []
+        for waiter, request in self.waiters.items():
+            partitions = request.topics[self.state.topic]
+            if not waiter.done() and (partitions is None or self._available(partitions)):
+                waiter.set_result(True)
+                woken.append(waiter)
+                if (available := available - request.count_max) <= 0:
+                    break
+        for waiter in woken:
+            del self.waiters[waiter]
+
+    def is_suspect(self, attempts: int) -> bool:
+        """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
+        return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
+
+    def lock_jobs(self, index: int, request: TakeRequest, count_max: int, *, is_first: bool) -> Lock | None:
+        """Lock the first ready jobs of a partition. `is_first` says that the request has no other jobs yet."""
+        jobs = self.state.partitions[index]
+        count_max = min(count_max, self._capacity(jobs))
+        if count_max <= 0:
+            return None
+        offsets, attempts = jobs.ready.front(count_max)
+        while self.order is not None and self.block_followers(index, offsets):
+            offsets, attempts = jobs.ready.front(count_max)
+        if any(attempts) and self.is_suspect(max(attempts)):
+            count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried)) or int(is_first)
+            del offsets[count:], attempts[count:]
+        if not offsets:
+            return None
+        self._token += 1
+        started = dict(zip(offsets, [tried + 1 for tried in attempts], strict=True))
+        duration_ms = request.lock_ms or self.settings.lock_ms
+        lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, started)
+        self.log.change(Locked(self.state.number, lock))
+        self._start_lock(lock)
+        return lock
+
+    def _start_lock(self, lock: Lock) -> None:
+        lock.expires_s = self._clock.monotonic() + lock.duration_ms / 1000
+        if lock.expires_s < self._expiry_s:
+            self._expiry_s = lock.expires_s
+            self._set_timer(lock.duration_ms / 1000)
+
+    # -- keys in order -----------------------------------------------------------------------------------------------
+
+    def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
+        """Set those of these ready jobs aside that have to wait for their key. Returns whether there were any."""
+        jobs, order = self.state.partitions[index], (self.order or {}).get(index)
+        blocked = Columns()
+        for offset in () if order is None else sorted(order.followers.intersection(offsets)):
+            if (entry := jobs.ready.get(offset)) is not None:
+                blocked.append(*entry)
+        jobs.ready.remove(blocked.offsets.tolist())
+        jobs.blocked.add(blocked)
+        return bool(blocked.offsets)
+
+    def _unblock(self, index: int, finished: Iterable[int]) -> None:
+        if self.order is None or (order := self.order.get(index)) is None:
+            return
+        jobs = self.state.partitions[index]
+        for offset in finished:
+            if (first := order.finish(offset)) is not None and (entry := jobs.blocked.get(first)) is not None:
+                jobs.blocked.remove([first])
+                jobs.ready.put(*entry)
+
+    def forget_order(self) -> None:
+        """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
+        self.order = None
+        for jobs in self.state.partitions.values():
+            for piece in jobs.blocked.packed():
+                jobs.ready.add(Columns.unpack(piece))
+            jobs.blocked.remove_range(0)
+
+    # -- acknowledgements --------------------------------------------------------------------------------------------
+
+    def acknowledge(self, worker: str, ack: Ack) -> None:
+        """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest."""
+        held = self._held(worker, ack)
+        if ack.outcome is Outcome.EXTEND and not self.settings.may_renew:
+            raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
+        now_ms = self._clock.now_ms()
+        for lock, offsets in held.items():
+            if ack.outcome is Outcome.DONE:
+                self._count_attempts(lock, len(offsets), now_ms)
+                self.counters.done += len(offsets)
+                self.finish(lock.partition, offsets)
+            elif ack.outcome is Outcome.RETRY:
+                self._retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
+            elif ack.outcome is Outcome.REJECT:
+                self._count_attempts(lock, len(offsets), now_ms)
+                self._fail(lock, offsets, ack.reason or "rejected by the worker")
+            elif ack.outcome is Outcome.EXTEND:
+                self._extend(lock, offsets, ack.duration_ms or lock.duration_ms)
+            else:
+                self.give_back(lock, offsets)
+        self.wake()
+
+    def _held(self, worker: str, ack: Ack) -> dict[Lock, list[int]]:
+        """The jobs of an acknowledgement by their locks. Raises: as `acknowledge`."""
+        jobs = self.state.partitions.get(ack.partition) or PartitionState()
+        held: dict[Lock, list[int]] = {}
+        offsets = set(ack.offsets)
+        for offset in sorted(offsets):
+            if offset not in offsets:
+                continue
+            lock = jobs.running.get(offset)
+            if lock is None or (lock.token != ack.token if ack.token else lock.worker != worker):
+                raise self._refusal(jobs, JobId(ack.partition, offset))
+            held[lock] = sorted(lock.attempts.keys() & offsets)
+            offsets.difference_update(held[lock])
+            if not offsets:
+                break
+        return held
+
+    def _refusal(self, jobs: PartitionState, id: JobId) -> LogMQError:
+        job = f"job {id} of topic {self.state.topic}"
+        state = jobs.state_of(id.offset)
+        if state is JobState.RUNNING:
+            return LockLost(job, "the job has been handed out again since")
+        if state is JobState.DEAD:
+            return LockLost(job, "the job is a dead letter now")
+        entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
+        if entry is not None and entry[2]:
+            return LockLost(job, "the job is waiting for its next attempt")
+        if entry is None and 0 <= id.offset < jobs.cursor:
+            return JobFinished(job)
+        return UnknownJob(f"{job} has not been handed out to a worker of group {self.state.group}")
+
+    def release_worker(self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None) -> None:
+        """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
+        topic, reason = self.state.topic, f"worker {worker} left without finishing it"
+        for lock in [lock for jobs in self.state.partitions.values() for lock in jobs.locks() if lock.worker == worker]:
+            if partitions is None or (topic, lock.partition) in partitions:
+                self.acknowledge(worker, Ack(topic, lock.partition, list(lock.attempts), outcome, reason=reason))
+
+    def finish(self, index: int, offsets: list[int]) -> None:
+        """Forget jobs, whatever their state."""
+        self.log.change(Finished(self.state.number, index, offsets))
+        self._unblock(index, offsets)
+
+    def give_back(self, lock: Lock, offsets: Iterable[int]) -> None:
+        """Make jobs ready as if they had not been taken. Those that the lock no longer holds are left alone."""
+        jobs = Columns()
+        for offset in sorted(lock.attempts.keys() & offsets):
+            jobs.append(offset, lock.started_ms, lock.attempts[offset] - 1)
+        if jobs.offsets:
+            self.log.change(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed=False))
+
+    def _extend(self, lock: Lock, offsets: list[int], duration_ms: int) -> None:
+        if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
+            attempts = {offset: lock.attempts[offset] for offset in offsets}
+            lock = Lock(lock.partition, lock.token, lock.worker, lock.is_kafka, lock.started_ms, duration_ms, attempts)
+            self.log.change(Locked(self.state.number, lock))
+        self._start_lock(lock)
+
+    def _retry(self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int) -> None:
+        """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
+        self._count_attempts(lock, len(offsets), failed_ms)
+        jobs, exhausted = Columns(), []
+        for offset in sorted(offsets):
+            attempts = lock.attempts[offset]
+            if attempts >= self.settings.attempts_max:
+                exhausted.append(offset)
+                continue
+            jobs.append(offset, failed_ms + (self._backoff_ms(attempts) if delay_ms is None else delay_ms), attempts)
+            self._note_error(JobId(lock.partition, offset), reason)
+        if exhausted:
+            self._fail(lock, exhausted, reason)
+        if jobs.offsets:
+            self.counters.retried += len(jobs.offsets)
+            is_delayed = max(jobs.values) > failed_ms
+            self.log.change(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed))
+            if is_delayed:
+                self.note_due(min(jobs.values))
+
+    def _backoff_ms(self, attempts: int) -> int:
+        longest_ms = min(self.settings.backoff_max_ms, self.settings.backoff_ms << min(attempts - 1, 40))
+        return round(longest_ms * (1 - _JITTER * RANDOM.random()))
+
+    def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
+        self.counters.dead += len(offsets)
+        if not self.settings.dead_letter_topic:
+            self.finish(lock.partition, offsets)
+            return
+        now_ms = self._clock.now_ms()
+        failures = {offset: Failure(lock.attempts[offset], reason, now_ms) for offset in offsets}
+        self.log.change(Failed(self.state.number, lock.partition, failures))
+        self._unblock(lock.partition, offsets)
+        self.on_failed()
+
+    def _note_error(self, id: JobId, reason: str) -> None:
+        self.errors.pop(id, None)
+        self.errors[id] = reason
+        if len(self.errors) > JOB_ERRORS_KEPT_MAX:
+            del self.errors[next(iter(self.errors))]
+
+    def _count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
+        duration_s = max(0, ended_ms - lock.started_ms) / 1000
+        self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
+        self.counters.running_s += count * duration_s

@@ -1,0 +1,426 @@
+"""The operations on queues. They work for every group of a cluster, whichever broker they are called on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.queues import admin
+from logmq.broker.queues.coordinator import QueueCoordinator
+from logmq.broker.queues.job_list import NEVER
+from logmq.broker.queues.jobs import Ack, JobId, JobReport, JobState, Outcome, QueueReport, Taken, TakeRequest
+from logmq.broker.queues.queue import QueueContext
+from logmq.broker.queues.reading import JobReader
+from logmq.broker.queues.served import ServedQueue
+from logmq.broker.queues.state_log import StateLog
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed, served
+from logmq.clock import Clock
+from logmq.config.groups import QueueSettings, queue_settings
+from logmq.errors import InternalTopic, InvalidJobRequest, LogMQError, UnknownGroup, UnknownTopic
+from logmq.limits import (
+    GROUP_PARTITION_COUNT,
+    JOB_DELAY_MAX_MS,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOB_REASON_SIZE_MAX,
+    JOBS_LISTED_MAX,
+    JOBS_TAKEN_MAX,
+    JOBS_TAKEN_SIZE,
+    WORKER_NAME_SIZE_MAX,
+)
+from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicPartition
+from logmq.peers.failures import EncodedError, error_of, failure_of
+from logmq.storage.engine import LogStore
+from logmq.turns import uninterrupted
+
+if TYPE_CHECKING:
+    from logmq.broker.broker import BrokerCore
+
+_TIDY_INTERVAL_S = 1.0
+_WAIT_SLICE_MS = 10_000
+"""A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
+_STOP_TIME_MAX_S = 2.0
+
+NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)
+NOT_READY = (JobState.DELAYED, JobState.DEAD)
+
+
+class Queues:
+    """Belongs to the event loop's thread. Callers check the client's rights, see `protocols/jobs.py`.
+
+    The methods that take a group also raise InvalidGroupName, NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(self, broker: BrokerCore, store: LogStore, clock: Clock) -> None:
+        """`store` must be this broker's own."""
+        router = broker.cluster.router
+        count = 1 if router is None else GROUP_PARTITION_COUNT
+        self.coordinators = Coordinators(
+            store, broker.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
+        )
+        self._broker = broker
+        self._store = store
+        self._registry = broker.queue_registry
+        self._context = QueueContext(broker, clock, JobReader(broker.records), self.settings_of)
+        self._settings: dict[str, QueueSettings] = {}
+        self._settings_version = -1
+        self._tidying: asyncio.Task[None] | None = None
+        self._registry.on_change = self._watch
+
+    async def start(self) -> None:
+        """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
+        await self.coordinators.start()
+        if len(self._registry):
+            await self.coordinators.open()
+        self._watch()
+
+    def _watch(self) -> None:
+        """Start the periodic work, once there are queues."""
+        if self._tidying is None and len(self._registry):
+            self._tidying = asyncio.ensure_future(self._tidy_forever())
+
+    async def stop(self) -> None:
+        """Store what is pending, such as the latest locks, and stop all background work."""
+        if self._tidying is not None:
+            self._tidying.cancel()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_STOP_TIME_MAX_S):
+                flushes = [one.log.flush() for one in self.coordinators.all().values()]
+                await asyncio.gather(*flushes, return_exceptions=True)
+        await self.coordinators.close()
+
+    async def _load(self, partition: TopicPartition) -> QueueCoordinator:
+        log = StateLog(self._store, partition)
+        await log.load()
+        # After the log is read: then every topic and queue in it is known, whichever broker created it.
+        await self._broker.topics.refresh()
+        await self._broker.groups.settings.reload()
+        await self._registry.reload()
+        self.coordinators.partition_count = self._broker.topics.get(QUEUES_TOPIC).partition_count
+        groups = [group for group in self._registry if self.coordinators.partition_of(group) == partition]
+        coordinator = QueueCoordinator(log, self._context)
+        try:
+            await coordinator.start(
+                {(group, topic): one for group in groups for topic, one in self._registry.of_group(group).items()}
+            )
+        except BaseException:
+            coordinator.close()
+            raise
+        return coordinator
+
+    def settings_of(self, group: str) -> QueueSettings:
+        """The settings in force for a group. The result is the same object for as long as nothing has changed."""
+        own = self._broker.groups.settings
+        if (version := own.version + self._registry.version) != self._settings_version:
+            self._settings_version, self._settings = version, {}
+        settings = self._settings.get(group)
+        if settings is None:
+            settings = queue_settings(own.own(group), kafka_only=self._registry.is_kafka_only(group))
+            if self._registry.of_group(group):
+                self._settings[group] = settings
+        return settings
+
+    async def _check_exists(self, group: str) -> None:
+        """Raises: UnknownGroup."""
+        if not self._registry.of_group(check_group_name(group)):
+            if not self._broker.alone:  # another broker may have created it a moment ago
+                await self._broker.topics.refresh()
+                await self._registry.reload()
+            if not self._registry.of_group(group):
+                raise UnknownGroup(group)
+        await self.coordinators.open()
+
+    async def _prepare(self, group: str, topics: Sequence[str] | Mapping[str, object]) -> None:
+        """Check the names of queues that may have to be created. Raises: UnknownTopic, InternalTopic."""
+        known = self._registry.of_group(group)
+        for topic in topics:
+            if topic not in known:
+                check_group_name(group)
+                if topic in INTERNAL_TOPICS:
+                    raise InternalTopic(topic)
+                await self._broker.topics.find(topic)
+        await self.coordinators.open()
+
+    # -- workers -----------------------------------------------------------------------------------------------------
+
+    async def open(self, group: str, topic: str, *, is_kafka: bool = False) -> None:
+        """Create a group's queue for a topic, unless it exists. From then on, no job of the topic is missed.
+
+        Durability: when it returns. Raises: UnknownTopic, InternalTopic, GroupInUse, TooManyQueues, DiskFull.
+        """
+        await self._prepare(group, [topic])
+        await self._open(group, topic, is_kafka)
+
+    @routed("queues.open")
+    async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
+        await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
+
+    async def take(self, group: str, request: TakeRequest) -> list[Taken]:
+        """Lock jobs for a worker; empty if none was ready within `wait_ms`. Missing queues are created.
+
+        Cancel the call if the client goes away: it then holds no jobs.
+        Raises: InvalidJobRequest, UnknownPartition, and as `open`.
+        """
+        _check_take(request)
+        await self._prepare(group, request.topics)
+        while request.wait_ms > _WAIT_SLICE_MS:
+            began_s = self._context.clock.monotonic()
+            if taken := await self._take(group, replace(request, wait_ms=_WAIT_SLICE_MS)):
+                return taken
+            waited_ms = max(_WAIT_SLICE_MS, round((self._context.clock.monotonic() - began_s) * 1000))
+            request = replace(request, wait_ms=max(0, request.wait_ms - waited_ms))
+        return await self._take(group, request)
+
+    @routed("queues.take")
+    async def _take(self, group: str, request: TakeRequest) -> list[Taken]:
+        return await self.coordinators.of(group).take(group, request)
+
+    async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
+        """Apply acknowledgements in order, and return the error of each, or None.
+
+        The errors are LockLost, JobFinished, UnknownJob, UnknownQueue, UnknownTopic and InvalidJobRequest. JobFinished
+        is the answer to DONE sent twice, so a client that repeats a request after a failure may take it for success.
+        Durability: when it returns, as for an append. Raises: InvalidJobRequest, UnknownGroup.
+        """
+        checked = list(map(_checked, acks))
+        await self._check_exists(group)
+        failures = await self._acknowledge(group, worker, checked)
+        return [None if failure is None else error_of(failure) for failure in failures]
+
+    @routed("queues.acknowledge", once=True)
+    async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:
+        errors = await self.coordinators.of(group).acknowledge(group, worker, acks)
+        return [None if error is None else failure_of(error) for error in errors]
+
+    async def release_worker(
+        self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None = None
+    ) -> None:
+        """End the locks of a worker that has left, in these partitions or in all, with RETRY or RETURN."""
+        with suppress(UnknownGroup):
+            await self._check_exists(group)
+            await self._release_worker(group, worker, outcome, partitions)
+
+    @routed("queues.release_worker")
+    async def _release_worker(
+        self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None
+    ) -> None:
+        for one in self.coordinators.of(group).of_group(group):
+            one.queue.release_worker(worker, outcome, None if partitions is None else set(partitions))
+
+    # -- looking at queues -------------------------------------------------------------------------------------------
+
+    async def reports(self, group: str) -> list[QueueReport]:
+        """The queues of a group, in the order of their topics; empty if it has none."""
+        try:
+            await self._check_exists(group)
+        except UnknownGroup:
+            return []
+        return await self._reports(group)
+
+    @routed("queues.reports")
+    async def _reports(self, group: str) -> list[QueueReport]:
+        reports = []
+        for one in self.coordinators.of(group).of_group(group):
+            with suppress(UnknownTopic):
+                await admin.bring_up_to_date(one)
+                reports.append(admin.report(one))
+        return reports
+
+    async def all_reports(self) -> list[QueueReport]:
+        """All queues of the cluster, by group and topic. Those whose coordinator does not answer are left out."""
+        router = self.coordinators.router
+        others = [] if router is None else await router.call_others(self.reports_here)
+        found = [report for reports in (await self.reports_here(), *others) for report in reports]
+        return sorted(found, key=lambda report: (report.group, report.topic))
+
+    @served("queues.reports_here")
+    async def reports_here(self) -> list[QueueReport]:
+        """The queues that this broker coordinates, as far as they have read their topics. It waits for no disk."""
+        reports = []
+        for one in self._here():
+            with suppress(LogMQError):  # it was deleted or handed over a moment ago
+                reports.append(admin.report(one))
+            await asyncio.sleep(0)
+        return reports
+
+    def _here(self) -> list[ServedQueue]:
+        return [one for coordinator in self.coordinators.all().values() for one in coordinator]
+
+    async def jobs(
+        self, group: str, topic: str, state: JobState, after: JobId | None = None, count_max: int = 100
+    ) -> list[JobReport]:
+        """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
+
+        Of a long backlog, only the ready jobs that the queue has read are listed.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
+        """
+        _check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
+        await self._check_exists(group)
+        return await self._jobs(group, topic, state, after, count_max)
+
+    @routed("queues.jobs")
+    async def _jobs(
+        self, group: str, topic: str, state: JobState, after: JobId | None, count_max: int
+    ) -> list[JobReport]:
+        return await admin.list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
+
+    # -- changing queues ---------------------------------------------------------------------------------------------
+
+    async def retry(
+        self, group: str, topic: str, ids: Sequence[JobId] | None, states: Sequence[JobState] = NOT_READY
+    ) -> int:
+        """Make dead or delayed jobs ready now, for this group only. Returns how many there were.
+
+        It is these jobs, all or none of them, or with None all jobs in `states`. A dead job starts again with its first
+        attempt. Durability: when it returns.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
+        """
+        _check_states(states, NOT_READY, "retried")
+        await self._check_exists(group)
+        return await self._retry(group, topic, None if ids is None else list(ids), list(states))
+
+    @routed("queues.retry", once=True)
+    async def _retry(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
+        coordinator = self.coordinators.of(group)
+        count = await admin.retry(coordinator.find(group, topic), ids, set(states))
+        await coordinator.log.flush()
+        return count
+
+    async def cancel(
+        self, group: str, topic: str, ids: Sequence[JobId] | None, states: Sequence[JobState] = NOT_RUNNING
+    ) -> int:
+        """Drop jobs that are not running, for this group only. Returns how many there were.
+
+        Arguments, durability and errors are those of `retry` and `open`: a missing queue is created, so that a job can
+        be cancelled before the first worker starts. Dead letters stay in their topic.
+        """
+        _check_states(states, NOT_RUNNING, "cancelled")
+        await self._prepare(group, [topic])
+        return await self._cancel(group, topic, None if ids is None else list(ids), list(states))
+
+    @routed("queues.cancel", once=True)
+    async def _cancel(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
+        coordinator = self.coordinators.of(group)
+        is_kafka = topic in self._registry.of_group(group)  # which leaves the defaults of an existing queue alone
+        count = await admin.cancel(await coordinator.open(group, topic, is_kafka=is_kafka), ids, set(states))
+        await coordinator.log.flush()
+        return count
+
+    async def seek(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
+        """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
+
+        A missing queue is created. Durability: when it returns.
+        Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
+        """
+        await self._prepare(group, [topic])
+        await self._seek(group, topic, dict(offsets))
+
+    @routed("queues.seek", once=True)
+    async def _seek(self, group: str, topic: str, offsets: dict[int, int]) -> None:
+        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets))
+
+    async def delete(self, group: str, topic: str | None = None) -> None:
+        """Delete a group's queue for one topic, or all its queues. Dead letters stay in their topic.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, GroupHasMembers.
+        """
+        await self._check_exists(group)
+        await self._delete(group, topic)
+        if not self._broker.alone:
+            await self._broker.topics.refresh()
+            await self._registry.reload()
+
+    @routed("queues.delete", once=True)
+    async def _delete(self, group: str, topic: str | None) -> None:
+        await uninterrupted(self.coordinators.of(group).delete(group, topic))
+
+    # -- in the background -------------------------------------------------------------------------------------------
+
+    async def tidy(self) -> None:
+        """Do the periodic work of the queues here, which includes deleting those of deleted topics."""
+        for coordinator in self.coordinators.all().values():
+            await coordinator.tidy()
+
+    async def _tidy_forever(self) -> None:
+        while True:
+            await asyncio.sleep(_TIDY_INTERVAL_S)
+            await self.tidy()
+            await self._update_holds()
+
+    async def _update_holds(self) -> None:
+        """Tell retention and compaction here how far the queues of their topics have come."""
+        topics = [name for name in self._registry.topics() if self._may_delete_from(name)]
+        if not topics:
+            return
+        version, router = self._registry.version, self.coordinators.router
+        answers = [await self._start_offsets(topics)]
+        answers += [] if router is None else await router.call_others(self._start_offsets, topics)
+        for topic in topics if version == self._registry.version else ():
+            by_group = {group: starts for answer in answers for group, starts in answer.get(topic, {}).items()}
+            holding = [group for group in self._registry.of_topic(topic) if self.settings_of(group).holds_retention]
+            if all(group in by_group for group in holding):  # otherwise the last offsets stay in force
+                count = self._broker.topics.get(topic).partition_count if self._may_delete_from(topic) else 0
+                starts = [by_group[group] for group in holding]
+                self._registry.set_holds(
+                    topic, {index: min([one.get(index, 0) for one in starts], default=NEVER) for index in range(count)}
+                )
+
+    def _may_delete_from(self, name: str) -> bool:
+        try:
+            topic = self._broker.topics.get(name)
+        except UnknownTopic:
+            return False
+        deletes = topic.settings.has_retention or topic.settings.is_compacted
+        return deletes and any(map(self._store.leads, topic.partitions()))
+
+    @served("queues.start_offsets")
+    async def _start_offsets(self, topics: list[str]) -> dict[str, dict[str, dict[int, int]]]:
+        """For the queues of these topics here, the first offset that each needs: by topic, group and partition."""
+        found: dict[str, dict[str, dict[int, int]]] = {topic: {} for topic in topics}
+        for state in [one.queue.state for one in self._here() if one.queue.state.topic in found]:
+            found[state.topic][state.group] = {index: jobs.start_offset() for index, jobs in state.partitions.items()}
+        return found
+
+
+# -- arguments ---------------------------------------------------------------------------------------------------------
+
+
+def _check_range(what: str, value: int, minimum: int, maximum: int) -> None:
+    if not minimum <= value <= maximum:
+        raise InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
+
+
+def _check_take(request: TakeRequest) -> None:
+    _check_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
+    _check_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
+    _check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
+    if request.lock_ms is not None:
+        _check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    if not 0 < len(request.worker) <= WORKER_NAME_SIZE_MAX or not request.worker.isprintable():
+        raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+    if not request.topics:
+        raise InvalidJobRequest("the request names no topic to take jobs from")
+
+
+def _checked(ack: Ack) -> Ack:
+    """The acknowledgement, with a long reason shortened. Raises: InvalidJobRequest."""
+    if ack.duration_ms is not None:
+        if ack.outcome is Outcome.EXTEND:
+            _check_range("the lock time in milliseconds", ack.duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+        else:
+            _check_range("the delay in milliseconds", ack.duration_ms, 0, JOB_DELAY_MAX_MS)
+    if not ack.reason:
+        return ack
+    reason = ack.reason if len(ack.reason) <= JOB_REASON_SIZE_MAX else ack.reason[: JOB_REASON_SIZE_MAX - 3] + "..."
+    return replace(ack, reason=reason.encode(errors="replace").decode())
+
+
+def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
+    if not states or not set(states) <= set(allowed):
+        raise InvalidJobRequest(f"only jobs that are {' or '.join(allowed)} can be {action}")

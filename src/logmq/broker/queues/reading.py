@@ -1,0 +1,288 @@
+"""Reads the messages of jobs by their offsets, as record batches that have exactly those messages.
+
+Workers mostly take neighboring messages one after another, so the chunks that were read last are kept, each with the
+positions of its records. Records are never decoded here: a part of a batch is a slice of its bytes with a new header.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from contextlib import suppress
+
+from msgspec import Struct
+
+from logmq.broker.queues.jobs import records_of
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
+from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, READ_SIZE
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.records import batches, frames
+from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
+from logmq.records.compression import CannotDecompress, decompress
+from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, record_positions, varint_at
+from logmq.storage.conversion import NO_TIME
+from logmq.storage.engine import Chunk, RecordStore
+
+_READ_SIZE_MIN = 16 * KIB
+_SIZE_PER_JOB = 512
+"""How much is read for each job that is asked for, on top of the minimum."""
+
+
+class Selection(Struct):
+    """What was read for some offsets. Those that are in neither list were left out because of the size limit."""
+
+    pieces: list[bytes] = []
+    size: int = 0
+    found: list[int] = []
+    missing: list[int] = []
+    """Their messages are deleted, damaged or malformed."""
+
+    def add(self, batch: bytes, offsets: Sequence[int]) -> None:
+        """Add a batch that has the messages with these offsets."""
+        self.pieces.append(batch)
+        self.size += len(batch)
+        self.found += offsets
+
+
+class Window:
+    """A chunk, and the offsets at which its frames or batches start."""
+
+    __slots__ = ("_splits", "chunk", "headers", "is_plain", "offsets", "size")
+
+    def __init__(self, topic: TopicMetadata, chunk: Chunk) -> None:
+        self.chunk = chunk
+        self.size = len(chunk.data)
+        self.is_plain = chunk.is_plain(topic)
+        self.headers = [] if self.is_plain else list(batches.headers(chunk.data))
+        if self.is_plain:
+            self.offsets = [chunk.first_offset + start for start in frames.walk(chunk.data)[0]]
+        else:
+            self.offsets = [header.base_offset for _, header in self.headers]
+        self._splits: dict[int, _Split] = {}
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether no batch has been left out, as those of transactions may be."""
+        ends = [header.next_offset for _, header in self.headers]
+        return self.is_plain or ends == [*self.offsets[1:], self.chunk.next_offset]
+
+    def commit_time_ms(self, offset: int) -> int:
+        """When a frame was stored, to the precision of the index; NO_TIME if another broker has read the chunk."""
+        return next((mark.timestamp_ms for mark in self.chunk.marks if mark.offset > offset), NO_TIME)
+
+    def select(self, offsets: list[int], size_max: int, into: Selection) -> None:
+        """Add the messages at these offsets, all within the chunk, until `into` has about `size_max` bytes."""
+        if self.is_plain:
+            self._select_frames(offsets, size_max, into)
+            return
+        position = 0
+        while position < len(offsets) and (into.size < size_max or not into.found):
+            number = bisect_right(self.offsets, offsets[position]) - 1
+            stop = bisect_left(offsets, self.headers[number][1].next_offset, position) if number >= 0 else position
+            if stop == position:
+                into.missing.append(offsets[position])
+                position += 1
+            else:
+                position += self._select_records(number, offsets[position:stop], size_max - into.size, into)
+
+    def _select_frames(self, offsets: list[int], size_max: int, into: Selection) -> None:
+        data, first = self.chunk.data, self.chunk.first_offset
+        found, payloads, size = [], [], into.size
+        for offset in offsets:
+            number = bisect_left(self.offsets, offset)
+            if number == len(self.offsets) or self.offsets[number] != offset:
+                into.missing.append(offset)
+                continue
+            end = self.offsets[number + 1] - first if number + 1 < len(self.offsets) else len(data)
+            found.append(offset)
+            payloads.append(data[offset - first + frames.HEADER_SIZE : end])
+            if (size := size + end - offset + first) >= size_max:
+                break
+        if found:
+            time_ms = self.commit_time_ms(found[0])
+            batch = batch_of(
+                body=encode_values(payloads, [offset - found[0] for offset in found]),
+                base_offset=found[0],
+                last_offset_delta=found[-1] - found[0],
+                record_count=len(found),
+                base_timestamp_ms=time_ms,
+                max_timestamp_ms=time_ms,
+                attributes=0 if time_ms == NO_TIME else LOG_APPEND_TIME,
+            )
+            into.add(batch, found)
+            into.size = max(into.size, size)
+
+    def _select_records(self, number: int, offsets: list[int], size_max: int, into: Selection) -> int:
+        """Add messages of one batch. Returns how many of the offsets have been dealt with, at least one."""
+        position, header = self.headers[number]
+        is_whole = len(offsets) == header.record_count == header.last_offset_delta + 1
+        if is_whole and (header.size <= size_max or len(offsets) == 1):
+            into.add(self.chunk.data[position : position + header.size], offsets)
+            return len(offsets)
+        try:
+            split = self.split(number)
+        except (MalformedRecord, CannotDecompress):
+            into.missing += offsets
+            return len(offsets)
+        offsets = offsets[: max(1, size_max * header.record_count // max(1, len(split.body)))]
+        split.select(offsets, into)
+        return len(offsets)
+
+    def split(self, number: int) -> _Split:
+        """The records of a batch. Raises: MalformedRecord, CannotDecompress."""
+        split = self._splits.get(number)
+        if split is None:
+            position, header = self.headers[number]
+            body = self.chunk.data[position + HEADER_SIZE : position + header.size]
+            split = _Split(header, decompress(header.compression, body, DECOMPRESSED_SIZE_MAX))
+            self._splits = {number: split}  # only the last one, since a batch can expand a thousandfold
+            self.size = len(self.chunk.data) + len(split.body)
+        return split
+
+
+class _Split:
+    """The uncompressed records of a batch, and the position and offset of each."""
+
+    __slots__ = ("body", "header", "offsets", "positions")
+
+    def __init__(self, header: BatchHeader, body: bytes) -> None:
+        """Raises: MalformedRecord."""
+        self.header = header
+        self.body = body
+        self.positions = array("I", record_positions(body, header.record_count))
+        self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
+        if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
+            self.offsets = [header.base_offset + _offset_delta(body, position) for position in self.positions[:-1]]
+
+    def select(self, offsets: list[int], into: Selection) -> None:
+        """Add a batch of the records with these offsets."""
+        body, positions, header = self.body, self.positions, self.header
+        first = bisect_left(self.offsets, offsets[0])
+        if list(self.offsets[first : first + len(offsets)]) == offsets:
+            found, part = offsets, body[positions[first] : positions[first + len(offsets)]]
+        else:
+            numbers = {offset: bisect_left(self.offsets, offset) for offset in offsets}
+            found = [offset for offset, number in numbers.items() if offset in self.offsets[number : number + 1]]
+            part = b"".join([body[positions[numbers[offset]] : positions[numbers[offset] + 1]] for offset in found])
+            into.missing += sorted(numbers.keys() - found)
+        if found:
+            batch = batch_of(
+                body=part,
+                base_offset=header.base_offset,
+                last_offset_delta=found[-1] - header.base_offset,
+                record_count=len(found),
+                base_timestamp_ms=header.base_timestamp_ms,
+                max_timestamp_ms=header.max_timestamp_ms,
+                attributes=header.attributes & LOG_APPEND_TIME,
+            )
+            into.add(batch, found)
+
+
+def _offset_delta(body: bytes, position: int) -> int:
+    try:
+        _, attributes = varint_at(body, position)
+        return varint_at(body, varint_at(body, attributes + 1)[1])[0]
+    except IndexError:
+        raise MalformedRecord("a record is cut off") from None
+
+
+_Source = tuple[int, int]
+"""The id of a topic and the index of a partition."""
+
+
+class JobReader:
+    """Reads for all queues of a broker. Belongs to the event loop's thread."""
+
+    def __init__(self, records: RecordStore) -> None:
+        self._records = records
+        self._windows: dict[_Source, list[Window]] = {}
+        """For each partition, the windows in the order of their offsets."""
+        self._sizes: dict[Window, tuple[_Source, int]] = {}
+        """All windows with the size that was counted for them, the least recently used first."""
+        self._size = 0
+
+    async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
+        """Read a chunk. Raises: as `RecordStore.read`."""
+        partition = TopicPartition(topic.name, index)
+        chunk = self._records.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
+        if chunk is None:
+            chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
+        return Window(topic, chunk)
+
+    async def select(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection:
+        """The messages at ascending offsets, up to about `size_max` bytes. Raises: UnknownTopic, Unavailable."""
+        selection, position, source = Selection(), 0, (topic.id, index)
+        start = self._log_start(TopicPartition(topic.name, index))
+        while position < len(offsets) and (selection.size < size_max or not selection.found):
+            offset = offsets[position]
+            window = self._find(source, offset) if offset >= start else None
+            end = max(start, offset + 1)
+            if window is None and offset >= start:
+                window, end = await self._read_around(topic, index, offset, len(offsets) - position)
+            if window is None:
+                selection.missing += offsets[position : bisect_left(offsets, end, position)]
+            else:
+                stop = bisect_left(offsets, window.chunk.next_offset, position)
+                window.select(offsets[position:stop], size_max, selection)
+                self.keep(source, window)
+            position = len(selection.found) + len(selection.missing)
+        return selection
+
+    async def records(
+        self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int
+    ) -> dict[int, BatchRecord | None]:
+        """As `select`, but decoded. The result has the first offsets, with None for a message that cannot be read."""
+        selection = await self.select(topic, index, offsets, size_max)
+        found: dict[int, BatchRecord | None] = dict.fromkeys(offsets[: len(selection.found) + len(selection.missing)])
+        for piece in selection.pieces:
+            with suppress(MalformedRecord, CannotDecompress):
+                found.update({record.offset: record for record in records_of(piece) if record.offset in found})
+        return found
+
+    def _log_start(self, partition: TopicPartition) -> int:
+        try:
+            return self._records.bounds(partition).log_start_offset
+        except LogMQError:
+            return 0  # the read will tell
+
+    async def _read_around(
+        self, topic: TopicMetadata, index: int, offset: int, count: int
+    ) -> tuple[Window | None, int]:
+        """The window with this offset; or None, and the offset up to which nothing can be read."""
+        size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
+        try:
+            window = await self.read(topic, index, offset, size_max, uncommitted=True)
+        except (OffsetOutOfRange, Damaged) as error:
+            return None, max(offset + 1, error.next_offset if isinstance(error, Damaged) else error.log_start_offset)
+        return window if window.chunk.data and window.chunk.next_offset > offset else None, offset + 1
+
+    # -- the cache ---------------------------------------------------------------------------------------------------
+
+    def _find(self, source: _Source, offset: int) -> Window | None:
+        windows = self._windows.get(source, ())
+        number = bisect_right(windows, offset, key=_first_offset) - 1
+        return windows[number] if number >= 0 and offset < windows[number].chunk.next_offset else None
+
+    def keep(self, source: _Source, window: Window) -> None:
+        """Cache a window, which must have all the records in its range, or note that it was used."""
+        _, counted = self._sizes.pop(window, (source, 0))
+        if not counted:
+            windows = self._windows.setdefault(source, [])
+            windows.insert(bisect_right(windows, window.chunk.first_offset, key=_first_offset), window)
+        size = window.size + 200 * len(window.offsets) + KIB
+        self._sizes[window] = source, size
+        self._size += size - counted
+        while self._size > QUEUE_CACHE_SIZE and len(self._sizes) > 1:
+            self._evict(next(iter(self._sizes)))
+
+    def _evict(self, window: Window) -> None:
+        source, size = self._sizes.pop(window)
+        self._size -= size
+        self._windows[source].remove(window)
+        if not self._windows[source]:
+            del self._windows[source]
+
+
+def _first_offset(window: Window) -> int:
+    return window.chunk.first_offset

@@ -1,0 +1,113 @@
+"""Which queues exist. Every broker knows all of them.
+
+    Meta, kind `queue`    key `mailers emails`    value {"topic_id": 7, "version": 1700000000000, "starts": {"0": 12}}
+
+The entry is kept apart from the queue's state, so that a queue whose state is lost is noticed, and starts again from
+where it first started instead of at the end of its topic. It also tells the leaders of a topic to hold retention back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Mapping
+
+import msgspec
+
+from logmq.model import TopicPartition
+from logmq.storage.engine import Meta
+
+KIND = "queue"
+
+
+class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What Meta knows about a queue."""
+
+    topic_id: int
+    version: int
+    kafka_only: bool = False
+    """Whether only Kafka clients have used it."""
+    starts: dict[int, int] = {}
+    """For each partition where it is not 0, the offset before which the queue has never had unfinished jobs."""
+
+
+class QueueRegistry:
+    """Belongs to the event loop's thread, except for `held_from`."""
+
+    def __init__(self, meta: Meta) -> None:
+        self._meta = meta
+        self._by_group: dict[str, dict[str, Registration]] = {}
+        self._by_topic: dict[str, dict[str, Registration]] = {}
+        self._holds: dict[str, Mapping[int, int]] = {}
+        self._changing = asyncio.Lock()
+        self.version = 0
+        """Grows with every change."""
+        self.on_change: Callable[[], None] = lambda: None
+
+    def __iter__(self) -> Iterator[str]:
+        """The names of the groups that have queues."""
+        return iter(sorted(self._by_group))
+
+    def __len__(self) -> int:
+        """The number of queues."""
+        return sum(map(len, self._by_group.values()))
+
+    def of_group(self, group: str) -> Mapping[str, Registration]:
+        """The queues of a group, by topic."""
+        return self._by_group.get(group, {})
+
+    def of_topic(self, topic: str) -> Mapping[str, Registration]:
+        """The queues of a topic, by group."""
+        return self._by_topic.get(topic, {})
+
+    def topics(self) -> Collection[str]:
+        """The topics that have queues."""
+        return self._by_topic.keys()
+
+    def is_kafka_only(self, group: str) -> bool:
+        """Whether the group has Kafka's defaults. True for a group without queues."""
+        return all(one.kafka_only for one in self.of_group(group).values())
+
+    async def reload(self) -> None:
+        """Read the entries, as another broker may have changed some. Raises: Unavailable."""
+        async with self._changing:
+            entries = await self._meta.entries(KIND)
+            for group, topic in [(group, topic) for group, topics in self._by_group.items() for topic in topics]:
+                if f"{group} {topic}" not in entries:
+                    self._enter(group, topic, None)
+            for key, text in entries.items():
+                group, _, topic = key.rpartition(" ")
+                self._enter(group, topic, msgspec.json.decode(text, type=Registration))
+
+    async def set(self, group: str, topic: str, registration: Registration | None) -> None:
+        """Add, change or remove an entry. Durability: when it returns. Raises: DiskFull, Unavailable."""
+        async with self._changing:
+            text = None if registration is None else msgspec.json.encode(registration).decode()
+            await self._meta.change_entries(KIND, {f"{group} {topic}": text})
+            self._enter(group, topic, registration)
+
+    def _enter(self, group: str, topic: str, registration: Registration | None) -> None:
+        if self.of_group(group).get(topic) == registration:
+            return
+        self.version += 1
+        self._holds.pop(topic, None)
+        for index, outer, inner in ((self._by_group, group, topic), (self._by_topic, topic, group)):
+            if registration is not None:
+                index.setdefault(outer, {})[inner] = registration
+            elif index[outer].pop(inner) and not index[outer]:
+                del index[outer]
+        self.on_change()
+
+    # -- retention ---------------------------------------------------------------------------------------------------
+
+    def held_from(self, partition: TopicPartition) -> int | None:
+        """The offset from which queues need a partition's records; None if its topic has none. For any thread.
+
+        It is 0 until the queues have reported, so nothing is deleted in the meantime.
+        """
+        if partition.topic not in self._by_topic:
+            return None
+        return self._holds.get(partition.topic, {}).get(partition.index, 0)
+
+    def set_holds(self, topic: str, offsets: Mapping[int, int]) -> None:
+        """Record the offsets from which all the queues of a topic need its partitions."""
+        self._holds[topic] = offsets

@@ -1,0 +1,131 @@
+"""A queue together with its intake and its dead letters, and the way from ready jobs to a worker's response."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.dead_letters import DeadLetters
+from logmq.broker.queues.intake import Intake
+from logmq.broker.queues.jobs import Taken, TakeRequest
+from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.reading import Selection
+from logmq.broker.queues.state import Lock
+from logmq.errors import LogMQError, UnknownPartition
+from logmq.model import Format, TopicMetadata
+from logmq.records.records import encode
+
+
+class Handout:
+    """The jobs that one request has collected so far, from any number of queues."""
+
+    __slots__ = ("count_left", "locks", "request", "size_left", "taken")
+
+    def __init__(self, request: TakeRequest) -> None:
+        self.request = request
+        self.count_left = request.count_max
+        self.size_left = request.size_max
+        self.taken: list[Taken] = []
+        self.locks: list[tuple[Queue, Lock]] = []
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the request can take no more jobs."""
+        return self.count_left <= 0 or self.size_left <= 0
+
+    def give_back(self) -> None:
+        """Make the jobs ready again, because the worker will not get them."""
+        for queue, lock in self.locks:
+            queue.give_back(lock, list(lock.attempts))
+
+
+class ServedQueue:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.queue = queue
+        self.intake = Intake(queue)
+        self.dead_letters = DeadLetters(queue)
+        self._turn = 0
+        """Partitions take turns at being asked first."""
+
+    def close(self, error: LogMQError) -> None:
+        """Stop all background work. Calls that are in progress fail with `error`."""
+        self.queue.close(error)
+        self.intake.close()
+        self.dead_letters.close()
+
+    async def take(self, handout: Handout) -> None:
+        """Add the jobs that are ready now to a handout. Raises: UnknownTopic, UnknownPartition, Unavailable."""
+        queue, topic = self.queue, self.queue.topic()
+        partitions = handout.request.topics[topic.name]
+        for index in partitions or ():
+            if not 0 <= index < topic.partition_count:
+                raise UnknownPartition(topic.name, index, topic.partition_count)
+        self.intake.taken_s = queue.context.clock.monotonic()
+        queue.advance()
+        if queue.ready_count(partitions) < handout.count_left:
+            await self.intake.fill(partitions, handout.count_left)
+        indexes = range(topic.partition_count) if partitions is None else partitions
+        self._turn += 1
+        for number in range(len(indexes)):
+            index = indexes[(self._turn + number) % len(indexes)]
+            if queue.state.partitions[index].ready.count:
+                await self._take_from(topic, index, handout)
+                if handout.is_full:
+                    return
+
+    async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
+        queue = self.queue
+        while True:
+            if queue.settings.is_ordered and queue.order is None:
+                await self.intake.read_keys()
+            lock = queue.lock_jobs(index, handout.request, handout.count_left, is_first=not handout.taken)
+            if lock is None:
+                return
+            handout.locks.append((queue, lock))
+            selection = await self._read(topic, lock, handout.size_left)
+            if selection.found:
+                break
+        attempts = list(map(lock.attempts.__getitem__, selection.found))
+        data, is_plain = b"".join(selection.pieces), topic.format is Format.PLAIN
+        handout.taken.append(
+            Taken(
+                topic.name,
+                index,
+                lock.token,
+                lock.duration_ms,
+                selection.found,
+                attempts,
+                data,
+                is_plain,
+                queue.settings.attempts_max,
+            )
+        )
+        queue.counters.taken += len(attempts)
+        handout.size_left -= selection.size
+        handout.count_left -= handout.count_left if queue.is_suspect(attempts[0] - 1) else len(attempts)
+
+    async def _read(self, topic: TopicMetadata, lock: Lock, size_max: int) -> Selection:
+        """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
+        queue, offsets = self.queue, list(lock.attempts)
+        selection = await queue.context.reader.select(topic, lock.partition, offsets, size_max)
+        if selection.missing:
+            selection = await self._replace_missing(lock, selection)
+        queue.topic()  # it may have been replaced while it was read
+        if not lock.attempts.keys() >= set(selection.found):
+            selection = Selection()
+        if len(selection.found) < len(lock.attempts):
+            queue.give_back(lock, lock.attempts.keys() - selection.found)
+        return selection
+
+    async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
+        """Drop the jobs whose messages are gone. If one has a dead letter instead, select that job alone."""
+        lost = []
+        for offset in selection.missing:
+            if (record := await self.dead_letters.stand_in(lock.partition, offset)) is not None:
+                selection = Selection()
+                selection.add(encode([record]), [offset])
+                break
+            lost.append(offset)
+        if lost := [offset for offset in lost if offset in lock.attempts]:
+            self.queue.finish(lock.partition, lost)
+            self.intake.report_lost(len(lost), f"in partition {lock.partition}, from offset {lost[0]} to {lost[-1]}")
+        return selection

@@ -1,0 +1,359 @@
+"""The durable state of a queue, and the changes to it. This module does no I/O and reads no clock.
+
+In each partition a queue has a cursor. The messages from there on have not been read yet. Every message before it is
+either finished, which takes no memory, or is in exactly one of the collections of `PartitionState`.
+
+A running queue and a queue that is being loaded apply the same changes. Each is stored as a MessagePack array that
+starts with its tag and the number of its queue. Two moves are not stored, because they follow from the time and from
+the messages: from `delayed` to `ready`, and between `ready` and `blocked`.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, defaultdict
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.jobs import JobState
+
+_IDS_PER_ROW = 10_000
+
+
+class Destination(NamedTuple):
+    """A partition of a dead-letter topic."""
+
+    topic: str
+    topic_id: int
+    partition: int
+
+
+class Failure(NamedTuple):
+    """The end of a job that has not reached the dead-letter topic yet."""
+
+    attempts: int
+    reason: str
+    time_ms: int
+
+
+class Lock(Struct, array_like=True, eq=False, gc=False):
+    """A worker's hold on some jobs of one partition."""
+
+    partition: int
+    token: int
+    worker: str
+    is_kafka: bool
+    started_ms: int
+    duration_ms: int
+    attempts: dict[int, int]
+    """The number of the running attempt, by offset."""
+    expires_s: float = 0.0
+    """On the monotonic clock, so it is set again when the queue is loaded."""
+
+
+class Move(Struct, frozen=True, array_like=True):
+    """A batch of dead letters on its way. Its producer id and epoch let the topic recognize it if it is sent again."""
+
+    partition: int
+    offsets: list[int]
+    destination: Destination
+    producer_id: int
+    epoch: int
+
+
+# -- changes -----------------------------------------------------------------------------------------------------------
+
+
+class _Change(Struct, frozen=True, array_like=True, gc=False):
+    queue: int
+
+
+class Created(_Change, frozen=True, tag=1):
+    """A new queue."""
+
+    group: str
+    topic: str
+    topic_id: int
+    version: int
+
+
+class Deleted(_Change, frozen=True, tag=2):
+    """The end of a queue."""
+
+
+class Sought(_Change, frozen=True, tag=3):
+    """The cursor was set. Messages from there on are new jobs again."""
+
+    partition: int
+    offset: int
+    version: int
+    keeps_earlier: bool = False
+    """Whether unfinished jobs before the offset stay."""
+
+
+class Scanned(_Change, frozen=True, tag=4):
+    """Messages were read, up to `cursor`."""
+
+    partition: int
+    cursor: int
+    ready: bytes = b""
+    delayed: bytes = b""
+    """Packed `Columns`."""
+    dedup_ids: dict[bytes, int] = {}
+    failed: dict[int, Failure] = {}
+
+
+class Locked(_Change, frozen=True, tag=5):
+    """A worker took jobs, or changed their lock."""
+
+    lock: Lock
+
+
+class Requeued(_Change, frozen=True, tag=6):
+    """Jobs wait again."""
+
+    partition: int
+    jobs: bytes
+    """Packed `Columns`, with the time at which each is ready."""
+    is_delayed: bool
+
+
+class Finished(_Change, frozen=True, tag=7):
+    """Jobs are done, cancelled or discarded."""
+
+    partition: int
+    offsets: list[int]
+
+
+class Failed(_Change, frozen=True, tag=8):
+    """Jobs are not tried again. They wait to be moved to the dead-letter topic."""
+
+    partition: int
+    failures: dict[int, Failure]
+
+
+class Moving(_Change, frozen=True, tag=9):
+    """A batch of dead letters is about to be appended; None if it was given up."""
+
+    move: Move | None
+
+
+class Buried(_Change, frozen=True, tag=10):
+    """Jobs are in the dead-letter topic, which ends the move. With `is_revived`, they have been sent back since."""
+
+    partition: int
+    destination: Destination
+    jobs: bytes
+    """Packed `Columns`, with the offset of each dead letter."""
+    is_revived: bool = False
+    time_ms: int | None = None
+    """For revived jobs, when they became ready again; None in a snapshot, where other rows say where they are."""
+
+
+class Purged(_Change, frozen=True, tag=11):
+    """The waiting jobs before an offset were dropped."""
+
+    partition: int
+    end: int
+    ready: bool
+    delayed: bool
+
+
+Change: TypeAlias = Sought | Scanned | Locked | Requeued | Finished | Failed | Moving | Buried | Purged
+
+
+# -- state -------------------------------------------------------------------------------------------------------------
+
+
+class PartitionState:
+    """The unfinished jobs of a queue in one partition."""
+
+    __slots__ = ("blocked", "cursor", "dead", "delayed", "failed", "ready", "revived", "running")
+
+    def __init__(self) -> None:
+        self.cursor = 0
+        self.ready = JobList()
+        """With the time since which each has been ready."""
+        self.blocked = JobList()
+        """Ready, but behind another job with the same key."""
+        self.delayed = DueList()
+        self.running: dict[int, Lock] = {}
+        self.failed: dict[int, Failure] = {}
+        self.dead: defaultdict[Destination, JobList] = defaultdict(JobList)
+        self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
+        """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
+        messages that the topic no longer has."""
+
+    @property
+    def waiting(self) -> tuple[JobList, JobList, JobList]:
+        """The lists of jobs that wait for an attempt."""
+        return self.ready, self.blocked, self.delayed
+
+    @property
+    def waiting_count(self) -> int:
+        """How many jobs wait for an attempt."""
+        return self.ready.count + self.blocked.count + self.delayed.count
+
+    @property
+    def dead_count(self) -> int:
+        """How many jobs are dead, whether or not they have reached the dead-letter topic."""
+        return len(self.failed) + sum([jobs.count for jobs in self.dead.values()])
+
+    @property
+    def has_revived(self) -> bool:
+        """Whether any unfinished job was sent back from the dead letters."""
+        return any(jobs.count for jobs in self.revived.values())
+
+    def state_of(self, offset: int) -> JobState | None:
+        """The state of a job; None if it is finished or has not been read."""
+        if offset in self.running:
+            return JobState.RUNNING
+        if self.ready.get(offset) or self.blocked.get(offset):
+            return JobState.READY
+        if self.delayed.get(offset):
+            return JobState.DELAYED
+        return JobState.DEAD if offset in self.failed or any(one.get(offset) for one in self.dead.values()) else None
+
+    def start_offset(self) -> int:
+        """The offset of the first message that the queue still needs."""
+        firsts = [jobs.first_offset() for jobs in self.waiting]
+        return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
+
+    def take_out(self, offsets: list[int]) -> None:
+        """Remove jobs from whichever collection has them."""
+        if self.running:
+            running, others = self.running, []
+            for offset in offsets:
+                if (lock := running.pop(offset, None)) is None:
+                    others.append(offset)
+                else:
+                    del lock.attempts[offset]
+            offsets = others
+        if offsets and (offsets := self.ready.remove(offsets)):
+            offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
+            for jobs in (self.delayed, self.blocked, *self.dead.values()):
+                offsets = jobs.remove(offsets)
+
+    def locks(self) -> list[Lock]:
+        """The locks that hold jobs."""
+        return list(dict.fromkeys(self.running.values()))
+
+
+class QueueState:
+    """The state of one queue."""
+
+    def __init__(self, created: Created) -> None:
+        self.number = created.queue
+        self.group = created.group
+        self.topic = created.topic
+        self.topic_id = created.topic_id
+        self.version = created.version
+        """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
+        self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
+        self.dedup_ids: OrderedDict[bytes, int] = OrderedDict()
+        """The time of the message that has each id, in the order in which they were read."""
+        self.move: Move | None = None
+
+    def is_moving(self, index: int, offset: int) -> bool:
+        """Whether a job is in the batch that is on its way to the dead-letter topic."""
+        return self.move is not None and self.move.partition == index and offset in self.move.offsets
+
+    def apply(self, change: Change) -> None:
+        """Make a change."""
+        match change:
+            case Locked(lock=lock):
+                jobs = self.partitions[lock.partition]
+                jobs.take_out(list(lock.attempts))
+                jobs.running.update(dict.fromkeys(lock.attempts, lock))
+            case Finished():
+                self._forget(self.partitions[change.partition], change.offsets)
+            case Scanned():
+                self._add(self.partitions[change.partition], change)
+            case Requeued():
+                jobs, columns = self.partitions[change.partition], Columns.unpack(change.jobs)
+                jobs.take_out(columns.offsets.tolist())
+                (jobs.delayed if change.is_delayed else jobs.ready).add(columns)
+            case Failed():
+                self.partitions[change.partition].take_out(list(change.failures))
+                self.partitions[change.partition].failed.update(change.failures)
+            case Moving():
+                self.move = change.move
+            case Buried():
+                self._bury(self.partitions[change.partition], change)
+            case Purged():
+                self._purge(self.partitions[change.partition], change)
+            case Sought():
+                self._seek(self.partitions[change.partition], change)
+
+    def _add(self, jobs: PartitionState, change: Scanned) -> None:
+        jobs.cursor = change.cursor
+        if change.ready:
+            jobs.ready.add(Columns.unpack(change.ready))
+        if change.delayed:
+            jobs.delayed.add(Columns.unpack(change.delayed))
+        jobs.failed.update(change.failed)
+        for dedup_id, time_ms in change.dedup_ids.items():
+            self.dedup_ids[dedup_id] = time_ms
+            self.dedup_ids.move_to_end(dedup_id)
+
+    def _forget(self, jobs: PartitionState, offsets: list[int]) -> None:
+        jobs.take_out(offsets)
+        for copies in jobs.revived.values():
+            copies.remove(offsets)
+
+    def _bury(self, jobs: PartitionState, change: Buried) -> None:
+        columns = Columns.unpack(change.jobs)
+        offsets = columns.offsets.tolist()
+        if not change.is_revived:
+            self._forget(jobs, offsets)
+            jobs.dead[change.destination].add(columns)
+            self.move = None
+            return
+        jobs.revived[change.destination].add(columns)
+        if change.time_ms is not None:
+            jobs.dead[change.destination].remove(offsets)
+            ready = Columns()
+            ready.append_run(offsets, change.time_ms)
+            jobs.ready.add(ready)
+
+    def _purge(self, jobs: PartitionState, change: Purged) -> None:
+        for chosen, waiting in zip((change.ready, change.ready, change.delayed), jobs.waiting, strict=True):
+            if chosen:
+                waiting.remove_range(0, change.end)
+        for copies in jobs.revived.values():
+            copies.remove([offset for offset, _, _ in copies.entries() if jobs.state_of(offset) is None])
+
+    def _seek(self, jobs: PartitionState, change: Sought) -> None:
+        start = change.offset if change.keeps_earlier else 0
+        jobs.take_out([offset for offset in jobs.running if offset >= start])
+        jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
+        for waiting in (*jobs.waiting, *jobs.revived.values()):
+            waiting.remove_range(start)
+        for dead in jobs.dead.values():
+            dead.remove_range(change.offset)
+        if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
+            self.move = None
+        if change.offset < jobs.cursor:
+            self.dedup_ids.clear()  # otherwise messages that are read again would be duplicates of themselves
+        jobs.cursor, self.version = change.offset, change.version
+
+    def snapshot(self) -> Iterator[Created | Change]:
+        """The changes that rebuild this state. It must not change while they are being iterated."""
+        number = self.number
+        yield Created(number, self.group, self.topic, self.topic_id, self.version)
+        for index, jobs in self.partitions.items():
+            for is_revived, lists in ((False, jobs.dead), (True, jobs.revived)):
+                for destination, letters in lists.items():
+                    yield from (Buried(number, index, destination, piece, is_revived) for piece in letters.packed())
+            yield from (Locked(number, lock) for lock in jobs.locks())
+            yield Scanned(number, index, jobs.cursor, failed=jobs.failed)
+            for ready in (jobs.blocked, jobs.ready):
+                yield from (Scanned(number, index, jobs.cursor, ready=piece) for piece in ready.packed())
+            yield from (Scanned(number, index, jobs.cursor, delayed=piece) for piece in jobs.delayed.packed())
+        ids = iter(self.dedup_ids.items())
+        while piece_of_ids := dict(islice(ids, _IDS_PER_ROW)):
+            yield Scanned(number, 0, self.partitions[0].cursor, dedup_ids=piece_of_ids)
+        yield Moving(number, self.move)

@@ -1,0 +1,163 @@
+"""The settings of a group that works on queues. Those that Kafka's share groups have keep Kafka's names.
+
+A group that only Kafka clients have used gets Kafka's defaults. Once any other worker takes a job, the group gets the
+defaults for jobs: it keeps dead letters, backs off, and sees only committed messages.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from logmq.config import kinds
+from logmq.config.kinds import SettingKind
+from logmq.config.quantities import DAY, HOUR, MINUTE, SECOND, parse_duration
+from logmq.errors import InvalidTopicName
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_RUNNING_MAX
+from logmq.model import INTERNAL_TOPICS, check_topic_name
+
+AUTOMATIC = "*"
+"""As the dead-letter topic: one that the broker names and creates for each queue."""
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+
+_BY_DURATION = re.compile(
+    r"by_duration:P(?:(\d{1,6})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{1,9})?)S)?)?", re.IGNORECASE
+)
+
+
+def start_age_ms(start: str) -> int:
+    """The duration in `by_duration:PT1H`, which is written as in ISO 8601. Raises: ValueError."""
+    match = _BY_DURATION.fullmatch(start)
+    if match is None or not any(match.groups()):
+        raise ValueError(start)
+    return round(
+        sum([float(count or 0) * unit for count, unit in zip(match.groups(), (DAY, HOUR, MINUTE, SECOND), strict=True)])
+    )
+
+
+def _parse_start(text: str) -> str:
+    if text.lower() in {"earliest", "latest"}:
+        return text.lower()
+    start_age_ms(text)
+    return text
+
+
+def _parse_dead_letter_topic(text: str) -> str:
+    if text.lower() in {"", "none", AUTOMATIC}:
+        return AUTOMATIC if text == AUTOMATIC else ""
+    try:
+        if check_topic_name(text) not in INTERNAL_TOPICS:
+            return text
+    except InvalidTopicName:
+        pass
+    raise ValueError(text)
+
+
+def _time(minimum_ms: int, maximum_ms: int) -> SettingKind[int]:
+    """A duration in `[minimum_ms, maximum_ms]`."""
+    kind = kinds.duration(minimum_ms)
+
+    def parse(text: str) -> int:
+        if not minimum_ms <= (value := parse_duration(text)) <= maximum_ms:
+            raise ValueError(text)
+        return value
+
+    allowed = f"a time from {kind.show(minimum_ms)} to {kind.show(maximum_ms)}, such as 500ms, 30s or 10m"
+    return SettingKind(allowed, parse, kind.show, kind.unit)
+
+
+_START = SettingKind("earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H", _parse_start, str)
+_TOPIC = SettingKind(
+    f"the name of a topic that is not internal, {AUTOMATIC} for an automatic one, or none",
+    _parse_dead_letter_topic,
+    lambda name: name or "none",
+)
+
+
+class QueueSettings(Struct, frozen=True):
+    """The values in force for the queues of a group. `QUEUE_SETTINGS` explains them."""
+
+    start: str
+    lock_ms: int
+    attempts_max: int
+    partition_locks_max: int
+    isolation: str
+    may_renew: bool
+    heartbeat_interval_ms: int
+    session_timeout_ms: int
+    dead_letter_topic: str
+    copies_dead_letters: bool
+    backoff_ms: int
+    backoff_max_ms: int
+    is_ordered: bool
+    running_max: int | None
+    dedup_window_ms: int
+    holds_retention: bool
+
+    @property
+    def reads_uncommitted(self) -> bool:
+        """Whether records of open and aborted transactions are jobs, too."""
+        return self.isolation == "read_uncommitted"
+
+
+class QueueSetting(Struct, frozen=True):
+    """One row of the table."""
+
+    name: str
+    field: str
+    """Its name in `QueueSettings`."""
+    kind: SettingKind[Any]
+    default: Any
+    kafka_default: Any
+    """The default of a group that only Kafka clients have used."""
+    meaning: str
+
+
+_ROWS = (
+    QueueSetting("share.auto.offset.reset", "start", _START, "earliest", "latest",
+        "Where a new queue starts in its topic."),
+    QueueSetting("share.record.lock.duration.ms", "lock_ms", _time(JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS), 30_000, 30_000,
+        "How long a worker may hold a job without extending the lock."),
+    QueueSetting("share.delivery.count.limit", "attempts_max", kinds.number(1, JOB_ATTEMPTS_MAX), 10, 5,
+        "How many attempts a job gets before it becomes a dead letter."),
+    QueueSetting("queue.backoff.ms", "backoff_ms", _time(0, 30 * DAY), SECOND, 0,
+        "The wait after the first failed attempt. It doubles with each further one; jitter takes off up to a quarter."),
+    QueueSetting("queue.backoff.max.ms", "backoff_max_ms", _time(0, 30 * DAY), HOUR, HOUR,
+        "The longest wait between two attempts."),
+    QueueSetting("queue.key.order", "is_ordered", kinds.BOOLEAN, False, False,
+        "Run the jobs of each key one at a time, in order."),
+    QueueSetting("queue.max.in.progress", "running_max", kinds.limit(kinds.number(1, JOBS_RUNNING_MAX)), None, None,
+        "How many jobs of one topic may run at once, across all workers."),
+    QueueSetting("share.partition.max.record.locks", "partition_locks_max", kinds.number(1, JOBS_RUNNING_MAX),
+        100_000, 2_000,
+        "How many jobs of one partition may run at once."),
+    QueueSetting("queue.deduplication.window.ms", "dedup_window_ms", _time(0, 30 * DAY), 5 * MINUTE, 5 * MINUTE,
+        "For how long a deduplication id keeps later messages with the same id out of the queue; 0 turns this off."),
+    QueueSetting("queue.retention.hold", "holds_retention", kinds.BOOLEAN, True, True,
+        "Keep retention and compaction from deleting unfinished jobs."),
+    QueueSetting(DEAD_LETTER_TOPIC, "dead_letter_topic", _TOPIC, AUTOMATIC, "",
+        "The topic for dead letters: * creates dlq.<topic>.<group>, and none discards them."),
+    QueueSetting("errors.deadletterqueue.copy.record.enable", "copies_dead_letters", kinds.BOOLEAN, True, True,
+        "Copy the key, the value and the headers of a job into its dead letter."),
+    QueueSetting("share.isolation.level", "isolation", kinds.choice("read_committed", "read_uncommitted"),
+        "read_committed", "read_uncommitted",
+        "Whether messages of open and aborted transactions are jobs."),
+    QueueSetting("share.renew.acknowledge.enable", "may_renew", kinds.BOOLEAN, True, True,
+        "Let workers extend their locks."),
+    QueueSetting("share.heartbeat.interval.ms", "heartbeat_interval_ms", _time(100, HOUR), 5_000, 5_000,
+        "How often Kafka share consumers send heartbeats."),
+    QueueSetting("share.session.timeout.ms", "session_timeout_ms", _time(SECOND, DAY), 45_000, 45_000,
+        "When a Kafka share consumer without heartbeats is removed from the group."),
+)  # fmt: skip
+
+QUEUE_SETTINGS: Mapping[str, QueueSetting] = {row.name: row for row in _ROWS}
+
+
+def queue_settings(own: Mapping[str, Any], *, kafka_only: bool) -> QueueSettings:
+    """The settings in force for a group that has set `own`."""
+    return QueueSettings(
+        **{row.field: own.get(row.name, row.kafka_default if kafka_only else row.default) for row in _ROWS}
+    )

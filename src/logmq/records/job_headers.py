@@ -1,0 +1,86 @@
+"""The record headers that queues understand. They are text, so any producer can set them. Log readers ignore them.
+
+logmq-job-due        when the job may start: milliseconds since the epoch, or RFC 3339 (`2030-01-31T09:00:00Z`)
+logmq-job-delay      the same as a duration with a unit (`90s`, `10m`). The broker replaces it with `logmq-job-due`,
+                     so the producer's clock does not matter
+logmq-job-dedup-id   a queue skips the record if it has seen this id within its deduplication window
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import TypeAlias
+
+from logmq.config.quantities import parse_duration
+from logmq.errors import InvalidJobHeader
+from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
+
+Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
+
+DUE = "logmq-job-due"
+DELAY = "logmq-job-delay"
+DEDUP_ID = "logmq-job-dedup-id"
+NAMES = frozenset({DUE, DELAY, DEDUP_ID})
+
+_PREFIX = b"logmq-job-d"
+_DUE_MIN_MS = 10**11
+"""March 1973. A smaller number is almost certainly in seconds."""
+_DUE_MAX_MS = 253_402_300_799_999
+"""The end of the year 9999. A larger number is almost certainly in microseconds."""
+
+
+def may_have_job_headers(body: bytes) -> bool:
+    """A quick test of uncompressed records: False if none of them has one of these headers."""
+    return body.rfind(_PREFIX) >= 0  # twice as fast as searching forwards
+
+
+def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None]:
+    """The due time and the deduplication id of a record. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
+    due_ms = dedup_id = None
+    for name, value in headers:
+        if name == DEDUP_ID:
+            if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
+                raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
+            dedup_id = value
+        elif name in NAMES:
+            if due_ms is not None:
+                raise InvalidJobHeader(name, value, "the message already has a due time or a delay")
+            due_ms = _parse_due(value or b"") if name == DUE else sent_ms + _parse_delay(value or b"")
+    return due_ms, dedup_id
+
+
+def with_due_time(headers: Headers, now_ms: int) -> Headers:
+    """Check the job headers, and replace a delay with its due time. Raises: InvalidJobHeader.
+
+    Returns the same object if there is no delay.
+    """
+    due_ms, _ = read_job_headers(headers, now_ms)
+    if due_ms is None or all(name != DELAY for name, _ in headers):
+        return headers
+    return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
+
+
+def _parse_due(value: bytes) -> int:
+    if value.isdigit():
+        if len(value) < 20 and _DUE_MIN_MS <= (due_ms := int(value)) <= _DUE_MAX_MS:
+            return due_ms
+        raise InvalidJobHeader(DUE, value, "a number must be in milliseconds since the epoch, such as 1893456000000")
+    try:
+        due = datetime.fromisoformat(value.decode("ascii").upper())
+    except ValueError:
+        expected = "expected milliseconds since the epoch, or a time such as 2030-01-31T09:00:00Z"
+        raise InvalidJobHeader(DUE, value, expected) from None
+    if due.tzinfo is None:
+        raise InvalidJobHeader(DUE, value, "the time needs a time zone, such as Z or +01:00")
+    return round(due.timestamp() * 1000)
+
+
+def _parse_delay(value: bytes) -> int:
+    try:
+        delay_ms = parse_duration(value.decode("ascii")) if value[-1:].isalpha() or value == b"0" else -1
+    except ValueError:
+        delay_ms = -1
+    if not 0 <= delay_ms <= JOB_DELAY_MAX_MS:
+        raise InvalidJobHeader(DELAY, value, "expected a duration with a unit, such as 500ms, 90s, 10m or 7d")
+    return delay_ms

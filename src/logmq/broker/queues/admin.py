@@ -18,7 +18,7 @@ from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state import Buried, Destination, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
-from logmq.model import TopicMetadata, TopicPartition
+from logmq.model import TopicMetadata
 
 _JOBS_PER_CHANGE = 10_000
 
@@ -189,8 +189,10 @@ async def cancel(served: ServedQueue, ids: list[JobId] | None, states: Collectio
     """Drop jobs that are not running. Returns how many there were. Arguments and errors: as for `retry`."""
     queue = served.queue
     await _prepare(served, ids)
+    count = 0
+    if ids is None:
+        count, states = await _purge(served, states), {JobState.DEAD}.intersection(states)
     async with served.intake.lock, served.dead_letters.lock:
-        count = _purge(served, states) if ids is None else 0
         for index, offsets in _chosen(served, ids, states, "cancelled").items():
             for start in range(0, len(offsets), _JOBS_PER_CHANGE):
                 queue.finish(index, offsets[start : start + _JOBS_PER_CHANGE])
@@ -200,20 +202,25 @@ async def cancel(served: ServedQueue, ids: list[JobId] | None, states: Collectio
     return count
 
 
-def _purge(served: ServedQueue, states: Collection[JobState]) -> int:
-    """Drop all ready or delayed jobs, or both, without naming each. Unread messages go only with both."""
-    queue, topic, count = served.queue, served.queue.topic(), 0
+async def _purge(served: ServedQueue, states: Collection[JobState]) -> int:
+    """Drop all ready or delayed jobs without naming each. If it is both, the backlog does not have to be read."""
+    queue, intake, count = served.queue, served.intake, 0
     ready, delayed = JobState.READY in states, JobState.DELAYED in states
-    for index in range(topic.partition_count):
-        jobs = queue.state.partitions[index]
-        count += jobs.waiting_count
-        queue.log.change(Purged(queue.state.number, index, NEVER, ready, delayed))
-        count -= jobs.waiting_count
-        if ready and delayed:
-            count += served.intake.unread_count(topic, index)
-            end = served.intake.end_of(queue.context.broker.records.bounds(TopicPartition(topic.name, index)))
-            queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, end)))
-    queue.forget_order()
+    topic = queue.topic()
+    for index, partition in enumerate(topic.partitions() if ready or delayed else ()):
+        jobs, end = queue.state.partitions[index], intake.end_of(queue.context.broker.records.bounds(partition))
+        while True:
+            async with intake.lock:
+                count += jobs.waiting_count
+                queue.log.change(Purged(queue.state.number, index, end, ready, delayed))
+                count -= jobs.waiting_count
+                if ready and delayed and jobs.cursor < end:
+                    count += intake.unread_count(topic, index)
+                    queue.log.change(Scanned(queue.state.number, index, end))
+                queue.forget_order()
+            if jobs.cursor >= end:
+                break
+            await intake.read_through(index, jobs.cursor)
     return count
 
 

@@ -67,7 +67,7 @@ class Queues:
         self._broker = broker
         self._store = store
         self._registry = broker.queue_registry
-        self._context = QueueContext(broker, clock, JobReader(broker.records), self.settings_of)
+        self._context = QueueContext(broker, clock, JobReader(broker), self.settings_of)
         self._settings: dict[str, QueueSettings] = {}
         self._settings_version = -1
         self._tidying: asyncio.Task[None] | None = None

@@ -10,11 +10,12 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from logmq.broker.queues.jobs import records_of
-from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
+from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
@@ -22,7 +23,10 @@ from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
 from logmq.records.compression import CannotDecompress, decompress
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, record_positions, varint_at
 from logmq.storage.conversion import NO_TIME
-from logmq.storage.engine import Chunk, RecordStore
+from logmq.storage.engine import Chunk
+
+if TYPE_CHECKING:
+    from logmq.broker.broker import BrokerCore
 
 _READ_SIZE_MIN = 16 * KIB
 _SIZE_PER_JOB = 512
@@ -194,8 +198,9 @@ _Source = tuple[int, int]
 class JobReader:
     """Reads for all queues of a broker. Belongs to the event loop's thread."""
 
-    def __init__(self, records: RecordStore) -> None:
-        self._records = records
+    def __init__(self, broker: BrokerCore) -> None:
+        self._broker = broker
+        self._records = broker.records
         self._windows: dict[_Source, list[Window]] = {}
         """For each partition, the windows in the order of their offsets."""
         self._sizes: dict[Window, tuple[_Source, int]] = {}
@@ -213,7 +218,10 @@ class JobReader:
     async def select(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection:
         """The messages at ascending offsets, up to about `size_max` bytes. Raises: UnknownTopic, Unavailable."""
         selection, position, source = Selection(), 0, (topic.id, index)
-        start = self._log_start(TopicPartition(topic.name, index))
+        partition = TopicPartition(topic.name, index)
+        if not self._broker.alone:
+            await self._broker.refresh_bounds([partition])
+        start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
         while position < len(offsets) and (selection.size < size_max or not selection.found):
             offset = offsets[position]
             window = self._find(source, offset) if offset >= start else None
@@ -239,12 +247,6 @@ class JobReader:
             with suppress(MalformedRecord, CannotDecompress):
                 found.update({record.offset: record for record in records_of(piece) if record.offset in found})
         return found
-
-    def _log_start(self, partition: TopicPartition) -> int:
-        try:
-            return self._records.bounds(partition).log_start_offset
-        except LogMQError:
-            return 0  # the read will tell
 
     async def _read_around(
         self, topic: TopicMetadata, index: int, offset: int, count: int

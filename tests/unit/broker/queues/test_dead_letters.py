@@ -1,0 +1,147 @@
+"""Dead letters: what they keep, what happens if their topic refuses them, and sending them back."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+
+from logmq.broker.queues.dead_letters import dead_letter_topic
+from logmq.broker.queues.jobs import JobState, Outcome
+from logmq.errors import InvalidSetting
+from logmq.model import Format, TopicPartition, check_topic_name
+
+
+@on_both_engines
+async def test_a_rejected_job_can_be_sent_back(rig: Rig) -> None:
+    """A dead letter has the whole record, and only the group that failed it gets it again."""
+    await rig.create()
+    await rig.send(b"a", key=b"k", dedup_id="x")
+    await rig.ack(*await rig.take(group="other"))
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT, reason="no such address")
+    (letter,) = await rig.read()
+    assert (letter.key, letter.value) == (b"k", b"a")
+    assert dict(letter.headers) == {
+        "logmq-job-dedup-id": b"x",
+        "__dlq.errors.topic": b"emails",
+        "__dlq.errors.partition": b"0",
+        "__dlq.errors.offset": b"0",
+        "__dlq.errors.group": b"mailers",
+        "__dlq.errors.delivery.count": b"1",
+        "__dlq.errors.message": b"no such address",
+        "__dlq.errors.timestamp": b"%d" % (await rig.read(TOPIC))[0].timestamp_ms,
+    }
+    await rig.restart(crash=True)
+    assert await rig.counts() == (0, 0, 0, 1)
+    assert len(await rig.read()) == 1
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None) == 1
+    assert [(job.value, job.attempt) for job in await rig.take(9)] == [(b"a", 1)]
+    assert await rig.values(group="other") == []
+
+
+@on_one_broker
+async def test_a_job_is_sent_back_after_its_message_was_deleted(rig: Rig) -> None:
+    """The dead letter stands in for it, as often as it fails."""
+    await rig.create()
+    await rig.send(b"a", b"b", key=b"k", dedup_id="x")
+    await rig.send(b"c")
+    first = await rig.take(9)
+    await rig.ack(*first, outcome=Outcome.REJECT)
+    await rig.broker.trim(TopicPartition(TOPIC, 0), 3)
+    for _ in range(2):
+        await rig.broker.queues.retry(GROUP, TOPIC, [first[0].id])
+        await rig.restart()
+        await asyncio.sleep(2)
+        (job,) = await rig.take(9)
+        assert job.record == first[0].record
+        await rig.ack(job, outcome=Outcome.REJECT)
+    assert [letter.value for letter in await rig.read()] == [b"a", b"c", b"a", b"a"]
+    assert await rig.counts() == (0, 0, 0, 2)
+
+
+@on_one_broker
+async def test_the_last_attempt_ends_without_another_poll(rig: Rig) -> None:
+    """The job becomes a dead letter when its lock expires, although no worker is left."""
+    await rig.create()
+    await rig.configure(share_delivery_count_limit=1)
+    await rig.send(b"a")
+    await rig.take()
+    await asyncio.sleep(31)
+    assert dict((await rig.read())[0].headers)["__dlq.errors.message"] == b"the lock of worker w expired after 30000 ms"
+
+
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        ("missing", "there is no topic 'graves'"),
+        ("small", "too large"),
+        ("compacted", "needs a key"),
+        ("plain", "logmq topic convert graves"),
+        ("itself", "its own dead-letter topic"),
+    ],
+)
+@on_one_broker
+async def test_dead_letters_wait_for_a_topic_that_takes_them(rig: SingleRig, fault: str, message: str) -> None:
+    """The problem is reported, and the job stays, with its message, until the problem is solved."""
+    await rig.create(retention_ms="1s")
+    await rig.configure(errors_deadletterqueue_topic_name=TOPIC if fault == "itself" else "graves")
+    if fault == "plain":
+        await rig.create("graves", Format.PLAIN)
+    elif fault in {"small", "compacted"}:
+        await rig.create(
+            "graves", **({"max_message_bytes": "50"} if fault == "small" else {"cleanup_policy": "compact"})
+        )
+    await rig.send(b"a")
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT, reason="bad")
+    await rig.restart(crash=True)
+    await rig.maintain()
+    assert message in (await rig.report()).problems[0]
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    assert (dead.record.value, dead.error, await rig.values()) == (b"a", "bad", [])
+    await rig.configure(errors_deadletterqueue_topic_name="*")
+    await asyncio.sleep(6)
+    assert ([letter.value for letter in await rig.read()], (await rig.report()).problems) == ([b"a"], [])
+
+
+@on_one_broker
+async def test_a_queue_s_own_topic_is_refused_as_its_dead_letter_topic(rig: Rig) -> None:
+    """So is an internal topic."""
+    await rig.create()
+    await rig.take()
+    for name in (TOPIC, "__consumer_offsets", "no topic"):
+        with pytest.raises(InvalidSetting):
+            await rig.configure(errors_deadletterqueue_topic_name=name)
+
+
+@on_one_broker
+async def test_a_refused_append_of_dead_letters_is_repeated(rig: SingleRig) -> None:
+    """They arrive once, even if the broker crashes in between."""
+    await rig.create()
+    await rig.send(b"a", b"b")
+    rig.faults.refusals = 1
+    await rig.ack(*await rig.take(9), outcome=Outcome.REJECT)
+    assert await rig.read() == []
+    await rig.restart(crash=True)
+    await asyncio.sleep(1)
+    assert [letter.value for letter in await rig.read()] == [b"a", b"b"]
+
+
+@on_one_broker
+async def test_dead_jobs_go_with_their_letters_or_when_cancelled(rig: Rig) -> None:
+    """Cancelling leaves the letter in its topic."""
+    await rig.create()
+    await rig.send(b"a", b"b", b"c")
+    await rig.ack(*(jobs := await rig.take(9)), outcome=Outcome.REJECT)
+    await rig.broker.trim(TopicPartition(DEAD, 0), 1)
+    await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[1].id])
+    assert [job.id for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)] == [jobs[2].id]
+    assert len(await rig.read()) == 2
+    await rig.broker.drop_topic(DEAD)
+    assert await rig.counts() == (0, 0, 0, 0)
+
+
+def test_every_queue_has_a_dead_letter_topic_of_its_own() -> None:
+    """Even if the names are long, or the group's has characters that a topic's cannot have."""
+    pairs = [("a/b", "t"), ("a:b", "t"), ("a_b", "t"), ("g" * 249, "t" * 249), ("g" * 248, "t" * 249)]
+    assert len({check_topic_name(dead_letter_topic(group, topic, "*")) for group, topic in pairs}) == len(pairs)

@@ -1,0 +1,49 @@
+"""The packed lists of jobs, compared with a dictionary."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from logmq.broker.queues import job_list
+from logmq.broker.queues.job_list import NEVER, Columns, DueList
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Under random additions and removals, with blocks so small that they split and vanish all the time."""
+    monkeypatch.setattr(job_list, "_BLOCK_COUNT", 3)
+    monkeypatch.setattr(job_list, "_PACKED_BLOCKS", 2)
+    random, jobs, model = Random(seed), DueList(), {}
+    for _ in range(300):
+        start = random.randrange(200)
+        some = [offset for offset in range(start, start + random.randrange(20)) if random.random() < 0.8]
+        action = random.choice(["add", "add", "add", "remove", "range", "due"])
+        if action == "add":
+            new = Columns()
+            for offset in sorted(set(some) - set(model)):
+                model[offset] = (offset, random.randrange(1000), random.randrange(9))
+                new.append(*model[offset])
+            jobs.add(new)
+        elif action == "remove":
+            assert jobs.remove(some) == [offset for offset in some if model.pop(offset, None) is None]
+        elif action == "range":
+            jobs.remove_range(start, start + 9)
+            model = {offset: entry for offset, entry in model.items() if not start <= offset < start + 9}
+        else:
+            due = []
+            while jobs.wake_ms() <= start:
+                due += jobs.pop_due(start).entries()
+            assert sorted(due) == [model.pop(offset) for offset in sorted(model) if model[offset][1] <= start]
+        expected = sorted(model.values())
+        assert [entry for piece in jobs.packed() for entry in Columns.unpack(piece).entries()] == expected
+        assert list(jobs.entries(start)) == [entry for entry in expected if entry[0] >= start]
+        assert jobs.front(7) == ([entry[0] for entry in expected[:7]], [entry[2] for entry in expected[:7]])
+        assert (jobs.count, jobs.get(start), jobs.first_offset()) == (
+            len(model),
+            model.get(start),
+            min(model, default=NEVER),
+        )
+        if random.random() < 0.2:
+            assert jobs.lowest_value() == min([entry[1] for entry in expected], default=NEVER)

@@ -68,10 +68,11 @@ def report(served: ServedQueue) -> QueueReport:
 
 def _workers(queue: Queue) -> list[WorkerReport]:
     found = {request.worker: WorkerReport(request.worker, 0, None) for request in queue.waiters.values()}
-    for lock in [lock for jobs in queue.state.partitions.values() for lock in jobs.locks()]:
-        known = found.get(lock.worker) or WorkerReport(lock.worker, 0, None)
-        since_ms = min(lock.started_ms, known.since_ms or NEVER)
-        found[lock.worker] = WorkerReport(lock.worker, known.running + len(lock.attempts), since_ms)
+    for lock in queue.state.locks():
+        for name, offsets in lock.by_worker().items():
+            known = found.get(name) or WorkerReport(name, 0, None)
+            since_ms = min(lock.started_ms, known.since_ms or NEVER)
+            found[name] = WorkerReport(name, known.running + len(offsets), since_ms)
     return [found[name] for name in sorted(found)]
 
 
@@ -114,9 +115,10 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
         now_ms, now_s = queue.context.clock.now_ms(), queue.context.clock.monotonic()
         for offset in sorted([offset for offset in jobs.running if offset >= start]):
             id, lock = JobId(index, offset), jobs.running[offset]
+            worker = lock.workers.get(offset, lock.worker)
             expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.errors.get(id, "")
             yield (
-                JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, lock.worker, expires_ms),
+                JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms),
                 None,
             )
     else:
@@ -218,9 +220,11 @@ async def _purge(served: ServedQueue, states: Collection[JobState]) -> int:
                     count += intake.unread_count(topic, index)
                     queue.log.change(Scanned(queue.state.number, index, end))
                 queue.forget_order()
-            if jobs.cursor >= end:
+            cursor = jobs.cursor
+            if cursor < end:
+                await intake.read_through(index, cursor)
+            if jobs.cursor == cursor:
                 break
-            await intake.read_through(index, jobs.cursor)
     return count
 
 

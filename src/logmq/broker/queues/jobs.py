@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from logmq.errors import InvalidJobId
-from logmq.limits import DECOMPRESSED_SIZE_MAX, JOBS_TAKEN_SIZE
+from logmq.errors import InvalidJobId, InvalidJobRequest
+from logmq.limits import DECOMPRESSED_SIZE_MAX, JOBS_TAKEN_SIZE, WORKER_NAME_SIZE_MAX
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode
 
@@ -75,6 +75,23 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     """About how many bytes of messages to return at most. The first job is returned whatever its size."""
     is_kafka: bool = False
     """Whether the worker is a Kafka share consumer. Its locks end when the broker restarts, as its session does."""
+    workers: list[str] = []
+    """If the request stands for several workers that take one job each: their names, in the order of the jobs."""
+
+
+def check_worker(name: str) -> None:
+    """Check the name of a worker. Raises: InvalidJobRequest."""
+    if not 0 < len(name) <= WORKER_NAME_SIZE_MAX or not name.isprintable():
+        raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+
+
+class TakenJob(Struct, frozen=True, gc=False):
+    """One job that a worker now holds."""
+
+    receipt: Receipt
+    attempt: int
+    record: BatchRecord
+    lock_ms: int
 
 
 class Taken(Struct, frozen=True, array_like=True):
@@ -98,6 +115,14 @@ class Taken(Struct, frozen=True, array_like=True):
     def records(self) -> list[BatchRecord]:
         """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""
         return records_of(self.data)
+
+    def jobs(self) -> list[TakenJob]:
+        """The jobs one by one. Raises: as `records`."""
+        partition, token, lock_ms = self.partition, self.token, self.lock_ms
+        return [
+            TakenJob(Receipt(partition, offset, token), attempt, record, lock_ms)
+            for offset, attempt, record in zip(self.offsets, self.attempts, self.records(), strict=True)
+        ]
 
 
 def records_of(data: bytes) -> list[BatchRecord]:

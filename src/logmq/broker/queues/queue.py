@@ -14,6 +14,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
@@ -84,7 +85,7 @@ class Queue:
         """Nothing is due, and no lock expires, before these times."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
-        for lock in [lock for jobs in state.partitions.values() for lock in jobs.locks()]:
+        for lock in state.locks():
             if lock.is_kafka:
                 self.give_back(lock, list(lock.attempts))
             else:
@@ -167,14 +168,14 @@ class Queue:
 
     def _expire_locks(self) -> None:
         now_s, now_ms = self._clock.monotonic(), self._clock.now_ms()
-        locks = [lock for jobs in self.state.partitions.values() for lock in jobs.locks()]
+        locks = self.state.locks()
         next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
         self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
         for lock in locks:
-            if lock.expires_s <= now_s:
-                self.counters.expired += len(lock.attempts)
-                reason = f"the lock of worker {lock.worker} expired after {lock.duration_ms} ms"
-                self._retry(lock, list(lock.attempts), reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
+            for worker, offsets in lock.by_worker().items() if lock.expires_s <= now_s else ():
+                self.counters.expired += len(offsets)
+                reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
+                self._retry(lock, offsets, reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
         self.wake()
 
     # -- handing out jobs --------------------------------------------------------------------------------------------
@@ -223,17 +224,18 @@ class Queue:
         """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
         return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
-    def lock_jobs(self, index: int, request: TakeRequest, count_max: int, *, is_first: bool) -> Lock | None:
-        """Lock the first ready jobs of a partition. `is_first` says that the request has no other jobs yet."""
+    def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
+        """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks."""
         jobs = self.state.partitions[index]
-        count_max = min(count_max, self._capacity(jobs))
+        taken_count, count_max = request.count_max - count_max, min(count_max, self._capacity(jobs))
         if count_max <= 0:
             return None
         offsets, attempts = jobs.ready.front(count_max)
         while self.order is not None and self.block_followers(index, offsets):
             offsets, attempts = jobs.ready.front(count_max)
         if any(attempts) and self.is_suspect(max(attempts)):
-            count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried)) or int(is_first)
+            count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
+            count = count or int(not taken_count)
             del offsets[count:], attempts[count:]
         if not offsets:
             return None
@@ -241,6 +243,8 @@ class Queue:
         started = dict(zip(offsets, [tried + 1 for tried in attempts], strict=True))
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, started)
+        if request.workers:
+            lock.workers = dict(zip(offsets, request.workers[taken_count:], strict=False))
         self.log.change(Locked(self.state.number, lock))
         self._start_lock(lock)
         return lock
@@ -314,9 +318,13 @@ class Queue:
             if offset not in offsets:
                 continue
             lock = jobs.running.get(offset)
-            if lock is None or (lock.token != ack.token if ack.token else lock.worker != worker):
+            if lock is None or (
+                lock.token != ack.token if ack.token else lock.workers.get(offset, lock.worker) != worker
+            ):
                 raise self._refusal(jobs, JobId(ack.partition, offset))
-            held[lock] = sorted(lock.attempts.keys() & offsets)
+            held[lock] = sorted(
+                lock.attempts.keys() & offsets if ack.token else offsets.intersection(lock.by_worker()[worker])
+            )
             offsets.difference_update(held[lock])
             if not offsets:
                 break
@@ -339,9 +347,10 @@ class Queue:
     def release_worker(self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None) -> None:
         """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
         topic, reason = self.state.topic, f"worker {worker} left without finishing it"
-        for lock in [lock for jobs in self.state.partitions.values() for lock in jobs.locks() if lock.worker == worker]:
-            if partitions is None or (topic, lock.partition) in partitions:
-                self.acknowledge(worker, Ack(topic, lock.partition, list(lock.attempts), outcome, reason=reason))
+        for lock in self.state.locks():
+            offsets = lock.by_worker().get(worker)
+            if offsets and (partitions is None or (topic, lock.partition) in partitions):
+                self.acknowledge(worker, Ack(topic, lock.partition, offsets, outcome, reason=reason))
 
     def finish(self, index: int, offsets: list[int]) -> None:
         """Forget jobs, whatever their state."""
@@ -359,7 +368,8 @@ class Queue:
     def _extend(self, lock: Lock, offsets: list[int], duration_ms: int) -> None:
         if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
             attempts = {offset: lock.attempts[offset] for offset in offsets}
-            lock = Lock(lock.partition, lock.token, lock.worker, lock.is_kafka, lock.started_ms, duration_ms, attempts)
+            workers = {offset: lock.workers[offset] for offset in offsets if offset in lock.workers}
+            lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers)
             self.log.change(Locked(self.state.number, lock))
         self._start_lock(lock)
 

@@ -12,8 +12,19 @@ from msgspec.structs import replace
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
 from logmq.broker.queues.coordinator import QueueCoordinator
+from logmq.broker.queues.gathering import Gathering
 from logmq.broker.queues.job_list import NEVER
-from logmq.broker.queues.jobs import Ack, JobId, JobReport, JobState, Outcome, QueueReport, Taken, TakeRequest
+from logmq.broker.queues.jobs import (
+    Ack,
+    JobId,
+    JobReport,
+    JobState,
+    Outcome,
+    QueueReport,
+    Taken,
+    TakeRequest,
+    check_worker,
+)
 from logmq.broker.queues.queue import QueueContext
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
@@ -32,7 +43,6 @@ from logmq.limits import (
     JOBS_LISTED_MAX,
     JOBS_TAKEN_MAX,
     JOBS_TAKEN_SIZE,
-    WORKER_NAME_SIZE_MAX,
 )
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicPartition
 from logmq.peers.failures import EncodedError, error_of, failure_of
@@ -64,6 +74,8 @@ class Queues:
         self.coordinators = Coordinators(
             store, broker.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
         )
+        self.singly = Gathering(self)
+        """For workers that take and finish one job at a time. It costs a fraction of `take` and `acknowledge`."""
         self._broker = broker
         self._store = store
         self._registry = broker.queue_registry
@@ -402,8 +414,8 @@ def _check_take(request: TakeRequest) -> None:
     _check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
     if request.lock_ms is not None:
         _check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
-    if not 0 < len(request.worker) <= WORKER_NAME_SIZE_MAX or not request.worker.isprintable():
-        raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+    for worker in (request.worker, *request.workers):
+        check_worker(worker)
     if not request.topics:
         raise InvalidJobRequest("the request names no topic to take jobs from")
 

@@ -77,7 +77,7 @@ class ServedQueue:
         while True:
             if queue.settings.is_ordered and queue.order is None:
                 await self.intake.read_keys()
-            lock = queue.lock_jobs(index, handout.request, handout.count_left, is_first=not handout.taken)
+            lock = queue.lock_jobs(index, handout.request, handout.count_left)
             if lock is None:
                 return
             handout.locks.append((queue, lock))

@@ -40,7 +40,7 @@ class Failure(NamedTuple):
 
 
 class Lock(Struct, array_like=True, eq=False, gc=False):
-    """A worker's hold on some jobs of one partition."""
+    """The hold of a worker, or of several that asked together, on some jobs of one partition."""
 
     partition: int
     token: int
@@ -52,6 +52,17 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """The number of the running attempt, by offset."""
     expires_s: float = 0.0
     """On the monotonic clock, so it is set again when the queue is loaded."""
+    workers: dict[int, str] = {}
+    """The worker of each job, if several share the lock."""
+
+    def by_worker(self) -> dict[str, list[int]]:
+        """The offsets of the jobs that each worker holds."""
+        if not self.workers:
+            return {self.worker: list(self.attempts)}
+        held: dict[str, list[int]] = {}
+        for offset in self.attempts:
+            held.setdefault(self.workers.get(offset, self.worker), []).append(offset)
+        return held
 
 
 class Move(Struct, frozen=True, array_like=True):
@@ -256,6 +267,10 @@ class QueueState:
         self.dedup_ids: OrderedDict[bytes, int] = OrderedDict()
         """The time of the message that has each id, in the order in which they were read."""
         self.move: Move | None = None
+
+    def locks(self) -> list[Lock]:
+        """The locks that hold jobs, in all partitions."""
+        return [lock for jobs in self.partitions.values() for lock in jobs.locks()]
 
     def is_moving(self, index: int, offset: int) -> bool:
         """Whether a job is in the batch that is on its way to the dead-letter topic."""

@@ -99,6 +99,34 @@ async def test_an_acknowledgement_is_refused_as_a_whole(rig: Rig) -> None:
     assert await rig.counts() == (0, 0, 1, 0)
 
 
+@on_both_engines
+async def test_requests_that_arrive_together_are_answered_one_by_one(rig: Rig) -> None:
+    """Each worker gets its own job under its own name, and a wrong receipt or a client that left affects no other."""
+    await rig.create(partitions=2)
+    await rig.send(b"a", b"b")
+    await rig.send(b"c", b"d", partition=1)
+    singly = rig.broker.queues.singly
+    takes = [singly.take(GROUP, TOPIC, f"w{number}") for number in range(5)]
+    takes.pop(1).cancel()
+    *jobs, nothing = await asyncio.gather(*takes)
+    await asyncio.sleep(1)
+    running = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.RUNNING)
+    assert {one.worker: one.record for one in running} == {
+        f"w{n}": job.record for n, job in zip((0, 2, 3), jobs, strict=True)
+    }
+    assert (nothing, await rig.counts()) == (None, (1, 0, 3, 0))
+    receipts = [job.receipt for job in jobs]
+    for some, expected in [
+        ([receipts[0], receipts[0]._replace(offset=7)], UnknownJob),
+        (receipts[1:2] * 2, JobFinished),
+    ]:
+        outcomes = await asyncio.gather(*[singly.done(GROUP, TOPIC, one) for one in some], return_exceptions=True)
+        assert list(map(type, outcomes)) == [type(None), expected]
+    assert [worker.name for worker in (await rig.report()).workers] == ["w3"]
+    with pytest.raises(UnknownTopic):
+        await singly.take(GROUP, "missing", "w")
+
+
 @on_one_broker
 async def test_only_the_job_that_kills_its_workers_dies(rig: Rig) -> None:
     """Workers die holding 500 jobs. These come back, are soon handed out singly, and all but one get done."""

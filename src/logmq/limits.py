@@ -652,6 +652,18 @@ located to within this much."""
 OPEN_FILES_MAX = 4096
 """Log files kept open; the least recently used ones are closed."""
 
+BACKUP_PACK_SIZE = 8 * MIB
+"""Bytes in one object of a backup. Objects of less than half this size are merged."""
+
+BACKUP_PIECE_SIZE = 256 * KIB
+"""Bytes of a backup under one checksum, which is what a flipped bit costs."""
+
+BACKUP_UPLOADS_MAX = 3
+"""Objects that a backup writes at a time, and so the most that it keeps in memory while the store is away."""
+
+BACKUP_DOWNLOADS_MAX = 8
+"""Objects that a restore reads at a time."""
+
 WORK_THREADS = 8
 """Threads for cold reads, checkpoints and the syncs of spans, which mostly wait for the disk."""
 

@@ -21,6 +21,7 @@ nav:
       - Coming from Kafka: docs/from-kafka.md
   - Use:
       - Python: docs/python.md
+      - Work queues: docs/queues.md
       - Python reference: docs/python-reference.md
       - In your program and its tests: docs/embedded.md
       - Command line: docs/cli.md

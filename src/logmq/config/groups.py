@@ -118,7 +118,7 @@ class QueueSetting(Struct, frozen=True):
 
 _ROWS = (
     QueueSetting("share.auto.offset.reset", "start", _START, "earliest", "latest",
-        "Where a new queue starts in its topic."),
+        "Where a new queue starts in its topic: `earliest`, `latest`, or a time ago such as `by_duration:PT1H`."),
     QueueSetting("share.record.lock.duration.ms", "lock_ms", _time(JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS), 30_000, 30_000,
         "How long a worker may hold a job without extending the lock."),
     QueueSetting("share.delivery.count.limit", "attempts_max", kinds.number(1, JOB_ATTEMPTS_MAX), 10, 5,
@@ -139,7 +139,7 @@ _ROWS = (
     QueueSetting("queue.retention.hold", "holds_retention", kinds.BOOLEAN, True, True,
         "Keep retention and compaction from deleting unfinished jobs."),
     QueueSetting(DEAD_LETTER_TOPIC, "dead_letter_topic", _TOPIC, AUTOMATIC, "",
-        "The topic for dead letters: * creates dlq.<topic>.<group>, and none discards them."),
+        "The topic for dead letters. With `*` the broker creates one for each queue; `none` discards them."),
     QueueSetting("errors.deadletterqueue.copy.record.enable", "copies_dead_letters", kinds.BOOLEAN, True, True,
         "Copy the key, the value and the headers of a job into its dead letter."),
     QueueSetting("share.isolation.level", "isolation", kinds.choice("read_committed", "read_uncommitted"),

@@ -33,9 +33,9 @@ from logmq.records import batches  # noqa: E402
 from logmq.records.records import BatchRecord, encode  # noqa: E402
 from logmq.storage.cluster.formats import BROKERS  # noqa: E402
 from logmq.storage.cluster.services.etcd import EtcdKeys  # noqa: E402
-from logmq.storage.cluster.services.object_store import connect  # noqa: E402
 from logmq.storage.cluster.store import ClusterStore  # noqa: E402
 from logmq.storage.engine import Append, Appended, LogSpec  # noqa: E402
+from logmq.storage.objects.connecting import connect  # noqa: E402
 
 RESULTS = Path(__file__).parent / "results"
 PARTITIONS = [TopicPartition("t", index) for index in range(16)]

@@ -19,7 +19,7 @@ from tests.integration.deployment.container import Network
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.identity import FORMAT
-from logmq.storage.cluster.services.object_store import connect
+from logmq.storage.objects.connecting import connect
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def refusal(broker: BrokerProcess) -> str:
 @pytest.mark.parametrize(
     ("code", "words"),
     [
-        ("NoSuchBucket", "there is no such bucket: create it, or correct --objects"),
+        ("NoSuchBucket", "there is no such bucket: create it, or correct the address"),
         ("AccessDenied", "read, write, list and delete objects"),
         ("ExpiredToken", "the credentials have expired: restart the broker with new ones"),
         ("InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID"),

@@ -23,9 +23,9 @@ from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.object_store import connect
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import LogStore
+from logmq.storage.objects.connecting import connect
 
 
 @pytest.fixture

@@ -25,7 +25,6 @@ from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.restoring import restore
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.object_store import connect
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.services import (
     Keys,
@@ -39,6 +38,7 @@ from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.succession import evict_predecessor, place_of, this_machine
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Node
+from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
 _log = logging.getLogger(__name__)

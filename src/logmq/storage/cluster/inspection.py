@@ -17,9 +17,9 @@ from logmq.storage.cluster.lane import Lane
 from logmq.storage.cluster.missing import ranges
 from logmq.storage.cluster.overview import overview, with_contents
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.object_store import connect
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.cluster.takeover import load
+from logmq.storage.objects.connecting import connect
 from logmq.storage.overview import LaneOverview, Overview
 
 _ATTEMPTS = 3

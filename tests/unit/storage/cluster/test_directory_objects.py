@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from logmq.storage import system
-from logmq.storage.cluster.services.object_store import DirectoryObjects
 from logmq.storage.cluster.services.services import ServiceTimeout
+from logmq.storage.objects.directory import DirectoryObjects
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from logmq.errors import StartupError
-from logmq.storage.cluster.services.object_credentials import check, without_credentials
+from logmq.storage.objects.credentials import check, without_credentials
 
 URLS = {"s3://b/x": "AWS_ACCESS_KEY_ID", "gs://b/x": "GOOGLE_APPLICATION_CREDENTIALS", "az://c/x": "AZURE_STORAGE"}
 

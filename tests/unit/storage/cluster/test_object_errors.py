@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.storage.cluster.services.object_errors import explain, is_missing_bucket
+from logmq.storage.objects.errors import explain, is_missing_bucket
 
 _DUMP = '\n\nDebug source:\nGeneric { inner: Os { code: 111, message: "Connection refused" } }'
 

@@ -10,7 +10,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import NamedTuple, Protocol, TypeVar
 
-from logmq.model import Octets
+from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
+
+__all__ = ["ObjectMissing", "Objects", "ServiceTimeout"]  # the part of this contract that backups use, too
 
 T = TypeVar("T")
 
@@ -26,16 +28,8 @@ RENEW_TIMEOUTS = 6
 may fail while etcd elects a new leader."""
 
 
-class ServiceTimeout(Exception):
-    """The service did not answer: the request was carried out, or will be later, or never."""
-
-
 class ServiceRefused(ServiceTimeout):
     """A failure that retrying does not cure: somebody must change something first."""
-
-
-class ObjectMissing(Exception):
-    """There is no object of this name."""
 
 
 class StoredValue(NamedTuple):
@@ -90,26 +84,6 @@ class Keys(Protocol):
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> Presence:
         """Create a key that is deleted if it is not renewed for `ttl_s`. Raises: ServiceTimeout."""
-        ...
-
-
-class Objects(Protocol):
-    """Objects that are written once and read in ranges (such as S3)."""
-
-    async def put(self, name: str, *parts: Octets) -> None:
-        """Write an object of these parts. Durability: it is permanent once this returns. Raises: ServiceTimeout."""
-        ...
-
-    async def get(self, name: str, start: int, size: int) -> bytes:
-        """A range of bytes, shorter at the object's end. Raises: ObjectMissing, ServiceTimeout."""
-        ...
-
-    async def names(self, prefix: str) -> list[str]:
-        """The names of all objects that begin with `prefix`. Raises: ServiceTimeout."""
-        ...
-
-    async def delete(self, names: Iterable[str]) -> None:
-        """Delete objects; missing ones are no error. Raises: ServiceTimeout."""
         ...
 
 

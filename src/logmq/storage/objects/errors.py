@@ -10,9 +10,10 @@ import re
 
 _CODE = re.compile(r"<Code>(\w+)</Code>")
 _SYSTEM_WORDS = re.compile(r'message: "([^"]+)"')
+_REFUSING_STATUS = re.compile("401 Unauthorized|403 Forbidden")
 _DUMP = "\n\nDebug source"
 
-_NO_BUCKET = "there is no such bucket: create it, or correct --objects"
+_NO_BUCKET = "there is no such bucket: create it, or correct the address"
 _DENIED = "access denied: the credentials need permission to read, write, list and delete objects"
 _EXPIRED = "the credentials have expired: restart the broker with new ones"
 _UNKNOWN_KEY = "these credentials are not known there: check AWS_ACCESS_KEY_ID and AWS_ENDPOINT, or their equivalents"
@@ -63,6 +64,15 @@ def is_missing_bucket(error: BaseException) -> bool:
     """Whether the whole bucket is missing, rather than one object."""
     code = _CODE.search(str(error))
     return code is not None and _ADVICE.get(code[1]) == _NO_BUCKET
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Whether a request failed because of the credentials, the bucket or the permissions, so that no retry helps."""
+    cause = error.__cause__ or error
+    code = _CODE.search(str(cause))
+    if code is not None:
+        return code[1] in _ADVICE and code[1] != "SlowDown"
+    return isinstance(cause, PermissionError | NotADirectoryError) or bool(_REFUSING_STATUS.search(str(cause)))
 
 
 def is_past_end(error: BaseException) -> bool:

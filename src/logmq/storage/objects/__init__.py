@@ -1,0 +1,9 @@
+"""Object stores, in which a cluster keeps its records and a single broker its backup.
+
+contract.py      objects that are written once and read in ranges
+connecting.py    opens the store at an address, and tests it
+directory.py     the objects in a directory
+remote.py        the objects in S3 and its like
+credentials.py   whether there are credentials for it
+errors.py        says what to do about its errors
+"""

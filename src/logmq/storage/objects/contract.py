@@ -1,0 +1,40 @@
+"""The contract with an object store.
+
+It may answer late or never. Then it is unknown whether a request was carried out, and it may still be carried out
+later. Callers must be correct in each of these cases.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from logmq.model import Octets
+
+
+class ServiceTimeout(Exception):
+    """The service did not answer: the request was carried out, or will be later, or never."""
+
+
+class ObjectMissing(Exception):
+    """There is no object of this name."""
+
+
+class Objects(Protocol):
+    """Objects that are written once and read in ranges (such as S3)."""
+
+    async def put(self, name: str, *parts: Octets) -> None:
+        """Write an object of these parts. Durability: it is permanent once this returns. Raises: ServiceTimeout."""
+        ...
+
+    async def get(self, name: str, start: int, size: int) -> bytes:
+        """A range of bytes, shorter at the object's end. Raises: ObjectMissing, ServiceTimeout."""
+        ...
+
+    async def names(self, prefix: str) -> list[str]:
+        """The names of all objects that begin with `prefix`. Raises: ServiceTimeout."""
+        ...
+
+    async def delete(self, names: Iterable[str]) -> None:
+        """Delete objects; missing ones are no error. Raises: ServiceTimeout."""
+        ...

@@ -39,6 +39,14 @@ groups:
           summary: "{{ $labels.instance }} moved {{ $value | humanize1024 }}B of incomplete or unacknowledged data out of its logs"
           description: They are in .torn files in the data directory. Look at them with `logmq dump`, then delete them.
 
+      - alert: LogMQBackupBehind
+        expr: logmq_backup_lag_seconds > 60 or logmq_backup_failing == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} is behind, or does not work"
+          description: Losing the machine now would lose more than a few seconds. `logmq backup status` gives the reason.
+
       - alert: LogMQCertificateExpires
         expr: logmq_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

@@ -30,6 +30,8 @@ COMMANDS = {
     "bench": "Benchmark a broker's throughput and latency.",
     "dump": "Show the contents of a data directory's files, without a broker.",
     "verify": "Check a data directory for corruption, without a broker.",
+    "backup": "Copy a running broker, or check a backup.",
+    "restore": "Rebuild a data directory from a backup.",
     "migrate": "Copy a data directory into a cluster, or back.",
     "cluster": "Run a local test cluster, or inspect and maintain one.",
 }

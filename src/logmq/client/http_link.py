@@ -75,6 +75,14 @@ class HttpLink:
                     yield name.removeprefix(b"event: ").decode(), data.removeprefix(b"data: ")
                     position = end + 2
 
+    async def download(self, method: str, target: str) -> AsyncGenerator[bytearray, None]:
+        """The body of the answer in parts, as they arrive. Raises: as `ask`."""
+        async with aclosing(self._answers(method, target, b"", "*/*")) as answers:
+            async for answer in answers:
+                if not answer.is_refusal:
+                    part, answer.body = answer.body, bytearray()
+                    yield part
+
     async def _answers(self, method: str, target: str, body: bytes, accept: str) -> AsyncGenerator[_Answer, None]:
         """The answer, each time that more of it has arrived, at last the whole."""
         reader, writer = await self._connected()

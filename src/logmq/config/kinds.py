@@ -184,6 +184,14 @@ def _parse_address(text: str) -> str | None:
     return text
 
 
+def _parse_backup(text: str) -> str | None:
+    if "://" not in text and text.lower() != "none":
+        return _parse_directory(text).absolute().as_uri()
+    if text.startswith("file://") and not text.startswith("file:///"):
+        raise ValueError(text)  # its first name would be taken for a host
+    return _parse_address(text)
+
+
 def _parse_site(text: str) -> str | None:
     if text.lower() == "none":
         return None
@@ -260,6 +268,11 @@ ORIGINS = SettingKind(
 )
 ADDRESS: SettingKind[str | None] = SettingKind(
     "an address such as etcd://host:2379/name or s3://bucket, or none", _parse_address, lambda value: value or "none"
+)
+BACKUP: SettingKind[str | None] = SettingKind(
+    "an address such as s3://bucket/path, gs://..., az://... or file:///directory, a directory, or none",
+    _parse_backup,
+    lambda value: value or "none",
 )
 SITE: SettingKind[str | None] = SettingKind(
     "an address such as https://registry:8081 or https://user:password@registry, or none",

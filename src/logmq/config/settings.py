@@ -84,6 +84,14 @@ class Config(Struct, frozen=True):
     objects: str | None = _setting(
         None, kinds.ADDRESS, "object store of the cluster, such as s3://bucket/path or file:///shared"
     )
+    backup: str | None = _setting(
+        None, kinds.BACKUP, "where to keep a continuous backup, such as s3://bucket/path; see docs/backup.md"
+    )
+    backup_restore: bool = _setting(False, kinds.SWITCH, "restore the backup at startup if data_dir is empty")
+    backup_interval_ms: int = _setting(SECOND, kinds.duration(10), "interval between uploads to the backup")
+    backup_retention_ms: int = _setting(
+        DAY, kinds.duration(0), "how far back in time the backup can be restored; older history is deleted"
+    )
     sync: SyncMode = _setting(
         SYNC_ALWAYS, kinds.SYNC, "when writes are flushed to disk (fsync); see docs/guarantees.md"
     )

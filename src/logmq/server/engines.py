@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
+from logmq.errors import InvalidConfig
 from logmq.server.descriptors import descriptors_for_files
 from logmq.storage.engine import Engine, LogStore, Meta
 from logmq.storage.local import engine as local
@@ -78,11 +79,41 @@ async def open_engine(
         )
         fail(error, EXIT_TAKEN_OVER)
 
+    if config.backup_restore and config.backup is None:
+        raise InvalidConfig("--backup-restore needs --backup, the address of the backup")
+    if config.backup is not None:
+        if directory is None:
+            raise InvalidConfig(
+                "--backup is for a single broker: a cluster has its records in the object store already"
+            )
+        return await _open_with_backup(directory, config, address, stack, stopping, on_failure, clock)
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
     from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415 - an extra
 
     return await unless_stopped(ClusterEngine.open(config, address, stack, on_lost), stopping)
+
+
+async def _open_with_backup(
+    directory: Directory,
+    config: Config,
+    address: tuple[str, int],
+    stack: AsyncExitStack,
+    stopping: asyncio.Event,
+    on_failure: Callable[[BaseException], None],
+    clock: Clock,
+) -> Engine | None:
+    from logmq.storage.local.backup.continuous import ContinuousBackup  # noqa: PLC0415 - only a backup loads it
+
+    backup = await unless_stopped(ContinuousBackup.prepare(directory, config, clock), stopping)
+    if backup is None:
+        return None
+    engine = await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
+    stack.push_async_callback(backup.close)
+    await backup.start(engine.store.backup_source())
+    engine.store.backup_statistics = backup.statistics
+    engine.facts = (*engine.facts, *backup.facts())
+    return engine
 
 
 async def open_meta(config: Config, stack: AsyncExitStack) -> Meta:

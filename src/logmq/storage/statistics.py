@@ -61,6 +61,22 @@ class ClusterStatistics(Struct, frozen=True):
     """The last ones, the oldest first."""
 
 
+class BackupStatistics(Struct, frozen=True):
+    """How the continuous backup of a single broker is doing."""
+
+    url: str
+    state: str
+    """`starting` until the first upload is complete, `ok`, `failing`, or `refused` if it belongs to another broker."""
+    error: str | None
+    lag_s: float
+    """What was stored up to this many seconds ago is in the backup; 0 if nothing has changed since."""
+    point_ms: int | None
+    """The time of the newest point that can be restored; None if none is known."""
+    uploaded_bytes: int
+    requests: int
+    failed_requests: int
+
+
 class StoreStatistics(Struct, frozen=True):
     """What a store holds now. Sizes are in bytes; -1 means unknown."""
 
@@ -76,6 +92,8 @@ class StoreStatistics(Struct, frozen=True):
     disk_size: int
     cluster: ClusterStatistics | None = None
     """None for a store on local files."""
+    backup: BackupStatistics | None = None
+    """None without a continuous backup."""
 
 
 class RecoveryStatistics(Struct, frozen=True):

@@ -14,10 +14,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import NoReturn
 
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.errors import LogMQError, NotLeader, Unavailable, UnknownPartition
+from logmq.errors import LogMQError, NotLeader, RequestError, Unavailable, UnknownPartition
 from logmq.limits import CLUSTER_HANDOVER_COMMITS
 from logmq.metrics import ClusterMetrics, StorageMetrics
 from logmq.model import Bounds, TopicMetadata, TopicPartition
@@ -331,6 +332,10 @@ class ClusterStore:
 
     def _compactable_end(self, partition: TopicPartition) -> int:
         return unheld_end(self.maintenance.held_from, partition, self.bounds(partition).last_stable_offset)
+
+    def backup_objects(self, generation: int) -> NoReturn:
+        """See `Inspectable.backup_objects`."""
+        raise RequestError("a cluster cannot be backed up in this way: its records are in the object store already")
 
     def leads(self, partition: TopicPartition) -> bool:
         """See `LogStore.leads`."""

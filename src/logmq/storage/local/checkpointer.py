@@ -21,6 +21,7 @@ from logmq.storage.local.files import File, Files, SyncFailed
 from logmq.storage.local.journal import Journal
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.segment import Segment
+from logmq.storage.local.tail import LogEnd
 
 
 class DirtySegment(Struct):
@@ -77,14 +78,7 @@ class Checkpointer:
                 log.publish()
                 dirty += [DirtySegment(log, segment, file, len(segment.index)) for segment, file in log.dirty.items()]
                 log.dirty = {}
-            end = log.committed
-            # Of a plain log the journal does not say who wrote it, so after a crash older producers would be outdated.
-            producers = log.producers.rows() if log.spec.format is Format.BATCH else ()
-            states[log.spec.log_id] = LogCheckpoint(
-                *(log.log_start_offset, end.base_offset, end.offset, end.position, log.last_append_ms),
-                producers,
-                log.producers.transactions,
-            )
+            states[log.spec.log_id] = state_of(log, log.committed)
         self._running = CheckpointPlan(Checkpoint(self._journal.commit, self._clock.now_ms(), states), dirty)
         return self._running
 
@@ -138,6 +132,17 @@ class Checkpointer:
         results = map(function, dirty) if self._executor is None else self._executor.map(function, dirty)
         for _ in results:
             pass
+
+
+def state_of(log: PartitionLog, end: LogEnd) -> LogCheckpoint:
+    """What a checkpoint says of a log that ends there. Call it between commits."""
+    # Of a plain log the journal does not say who wrote it, so after a crash older producers would be outdated.
+    producers = log.producers.rows() if log.spec.format is Format.BATCH else ()
+    return LogCheckpoint(
+        *(log.log_start_offset, end.base_offset, end.offset, end.position, log.last_append_ms),
+        producers,
+        log.producers.transactions,
+    )
 
 
 def _put_back(dirty: list[DirtySegment]) -> None:

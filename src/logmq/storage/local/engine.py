@@ -13,7 +13,7 @@ from logmq.model import TopicMetadata
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.local.meta import SqliteMeta, finish_drops
-from logmq.storage.local.names import META, parse_segment, stored_partition
+from logmq.storage.local.names import META, RESTORING, parse_segment, stored_partition
 from logmq.storage.local.recovery.findings import found_facts, recovery_summary, report_recovery
 from logmq.storage.local.refusal import NameCollides
 from logmq.storage.local.store import LocalStore
@@ -48,6 +48,11 @@ class LocalEngine:
         `address` is where clients reach this broker. `on_failure` is called on the event loop when a sync has failed:
         nothing can be acknowledged any more. Raises: StartupError.
         """
+        if (config.data_dir / RESTORING).exists():
+            raise StartupError(
+                f"a restore into {config.data_dir} was interrupted: run the same `logmq restore` again, or start the"
+                " broker with --backup and --backup-restore"
+            )
         is_known = (config.data_dir / META).exists()
         meta = SqliteMeta(config.data_dir, config, clock, on_failure)
         stack.push_async_callback(meta.close)

@@ -156,16 +156,23 @@ class Index:
 
     def _slice(self, parts: tuple[int, list[IndexEntry]], start: int, stop: int) -> list[IndexEntry]:
         stored_count, recent = parts
-        entries: list[IndexEntry] = []
-        if start < stored_count:
-            count = min(stop, stored_count) - start
-            data = self._opened.get(self.name).read_at(HEADER_SIZE + start * _ENTRY.size, count * _ENTRY.size)
-            if len(data) != count * _ENTRY.size:
-                raise IndexDamaged(f"{self.name} is shorter than it was")
-            entries = decode_entries(data)
+        entries = decode_entries(self._read(start, min(stop, stored_count))) if start < stored_count else []
         if stop > stored_count:
             entries += recent[max(0, start - stored_count) : stop - stored_count]
         return entries
+
+    def encoded(self, start: int, stop: int) -> bytes:
+        """The entries numbered `[start, stop)` as they are stored, unchecked. Raises: IndexDamaged, OSError."""
+        stored_count, recent = self._parts
+        stored = self._read(start, min(stop, stored_count)) if start < stored_count else b""
+        return stored + b"".join(map(encode_entry, recent[max(0, start - stored_count) : max(0, stop - stored_count)]))
+
+    def _read(self, start: int, stop: int) -> bytes:
+        size = (stop - start) * _ENTRY.size
+        data = self._opened.get(self.name).read_at(HEADER_SIZE + start * _ENTRY.size, size)
+        if len(data) != size:
+            raise IndexDamaged(f"{self.name} is shorter than it was")
+        return data
 
     def find(self, offset: int) -> int:
         """The number of the first entry beyond `offset`."""

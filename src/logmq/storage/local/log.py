@@ -73,6 +73,7 @@ class PartitionLog:
         "committed",
         "dirty",
         "freed_size",
+        "index_changes",
         "last_append_ms",
         "log_start_offset",
         "producers",
@@ -104,6 +105,8 @@ class PartitionLog:
         self.freed_size = 0
         """Bytes that trimming and compaction have taken away since the log was opened."""
         self.replacements = Replacements()
+        self.index_changes = 0
+        """Counted up before existing entries of an index are changed, so that a backup copies them again."""
 
     # -- writing, by the committing thread only ------------------------------------------------------------------
 

@@ -347,7 +347,10 @@ class LocalMaintenance:
     def _repair(self, log: PartitionLog) -> None:
         from logmq.storage.local.recovery.repair import is_damaged, repair_index  # noqa: PLC0415 - hardly ever needed
 
+        if self._logs.get(log.spec.partition) is not log:
+            return  # dropped, and its names may belong to a new topic
         self._commits.sync()
+        log.index_changes += 1
         log.tail.close(log.last_append_ms)
         log.publish()
         for number, segment in enumerate(log.segments):

@@ -12,7 +12,8 @@ import json
 import logging
 import sqlite3
 from base64 import urlsafe_b64encode
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 from uuid import uuid4
@@ -57,6 +58,8 @@ _SCHEMA = (
 )
 _ENTRIES = "CREATE TABLE entries (kind TEXT NOT NULL, key TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (kind, key))"
 """Since version 2, so that a LogMQ without users does not open a database that has some."""
+_KEY_SIZES = {"topics": 1, "logs": 1, "facts": 1, "entries": 2, "sqlite_sequence": 1}
+"""All tables, each after those that it refers to, with the number of columns that identify a row."""
 
 
 def _reason(error: Exception) -> str:
@@ -104,6 +107,9 @@ class SqliteMeta:
         self._failure: SyncFailed | None = None
         self.unfinished_drops: set[str] = set()
         """Topics that stay marked, as something of them could not be removed. The store tries it again."""
+        self._freezing = asyncio.Lock()
+        self._rows: tuple[int, Mapping[str, str]] = (-1, {})
+        """What `frozen` has read last, after so many changes."""
         self._thread = ThreadPool(1, "logmq-meta")
         try:
             self._file = Database(directory / META, is_temporary=config.sync.is_temporary)
@@ -142,6 +148,9 @@ class SqliteMeta:
 
     async def _run(self, function: Callable[[], T], *, grows: bool = False) -> T:
         """Run `function` as a transaction. For `grows` see `Database.change`."""
+        if self._freezing.locked():
+            async with self._freezing:
+                pass
         loop = asyncio.get_running_loop()
         if self._config.sync.is_temporary:  # it never waits for the disk
             return self._transaction(function, loop, grows)
@@ -389,6 +398,51 @@ class SqliteMeta:
             self._database.executemany("DELETE FROM entries WHERE kind = ? AND key = ?", gone)
 
         await self._run(change, grows=bool(puts))
+
+    @asynccontextmanager
+    async def frozen(self) -> AsyncIterator[Mapping[str, str]]:
+        """Let other calls wait during this block. It gets all rows as JSON, by table and key, for a backup.
+
+        As long as nothing changes, they are the same object.
+        """
+        async with self._freezing:
+            if self._config.sync.is_temporary:
+                yield self._read_rows()
+            else:  # after the calls in progress
+                yield await asyncio.get_running_loop().run_in_executor(self._thread, self._read_rows)
+
+    def _read_rows(self) -> Mapping[str, str]:
+        if self._failure is not None:
+            raise Unavailable(f"the broker no longer accepts changes: {self._failure}")
+        if self._rows[0] != self._database.total_changes:
+            rows = {
+                json.dumps([table, *row[:key_size]]): json.dumps([table, *row])
+                for table, key_size in _KEY_SIZES.items()
+                for row in self._database.execute(f"SELECT * FROM {table}")
+            }
+            self._rows = self._database.total_changes, self._rows[1] if rows == self._rows[1] else rows
+        return self._rows[1]
+
+    async def load_rows(self, rows: Iterable[str]) -> None:
+        """Fill a new database with the values that `frozen` gave."""
+        parsed = list(map(json.loads, rows))
+
+        def load() -> None:
+            topics = {values[0] for table, *values in parsed if table == "topics"}
+            for table in _KEY_SIZES:
+                self._database.execute(f"DELETE FROM {table}")
+                for name, *values in parsed:
+                    if name == table and (table != "logs" or values[1] in topics):  # a damaged backup may lack it
+                        places = ", ".join("?" * len(values))
+                        self._database.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", values)
+
+        await self._run(load, grows=True)
+
+    async def has_cluster_id_of(self, rows: Mapping[str, str | None]) -> bool:
+        """Whether these rows, as `frozen` gives them, are from this database or a copy of it."""
+        return rows.get(json.dumps(["facts", "cluster_id"])) == json.dumps(
+            ["facts", "cluster_id", await self.cluster_id()]
+        )
 
     async def close(self) -> None:
         """Close the database."""

@@ -14,15 +14,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, RetriableError, Throttled, Unavailable, UnknownPartition, UnknownTopic
 from logmq.limits import CHECKPOINT_COMMITS_MAX, WORK_THREADS
-from logmq.model import Bounds, TopicMetadata, TopicPartition
+from logmq.model import Bounds, Octets, TopicMetadata, TopicPartition
 from logmq.storage.calls import PendingCall
 from logmq.storage.conversion import Gate
 from logmq.storage.engine import (
@@ -49,9 +49,12 @@ from logmq.storage.local.names import index_name, log_name, parse_segment, store
 from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
-from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
+from logmq.storage.statistics import BackupStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters, set_outcome
 from logmq.threads import ThreadPool
+
+if TYPE_CHECKING:
+    from logmq.storage.local.backup.source import Source
 
 T = TypeVar("T")
 
@@ -95,6 +98,8 @@ class LocalStore:
         self._clock = clock
         self._failure: LogMQError | None = None
         self._closed = False
+        self.backup_statistics: Callable[[], BackupStatistics | None] = lambda: None
+        """Set by the continuous backup, if there is one."""
         self._committer = Committer(self._commits, config.sync, self)
         self._maintenance = LocalMaintenance(files, recovered, self._commits, config, clock, executor, self._job)
 
@@ -308,6 +313,7 @@ class LocalStore:
             journal_size=self._journal.size,
             disk_free_size=self._files.free_size(),
             disk_size=self._files.disk_size(),
+            backup=self.backup_statistics(),
         )
 
     @property
@@ -475,6 +481,21 @@ class LocalStore:
             await self._maintenance.between_checkpoints(change)
         except OSError as error:
             raise refusal_of(error) or RetriableError(f"the change cannot be written: {error.strerror}") from error
+
+    # -- backups -----------------------------------------------------------------------------------------------------
+
+    def backup_source(self) -> Source:
+        """What a backup reads. Call `finish_drops_of` first."""
+        from logmq.storage.local.backup.source import Source  # noqa: PLC0415 - only a backup loads it
+
+        assert self._maintenance.meta is not None
+        return Source(self._commits, self._maintenance, self._gate, self._maintenance.meta, self._clock)
+
+    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
+        """See `Inspectable.backup_objects`."""
+        from logmq.storage.local.backup.copy import copy_objects  # noqa: PLC0415
+
+        return copy_objects(self.backup_source(), generation)
 
     # -- living and ending -------------------------------------------------------------------------------------------
 

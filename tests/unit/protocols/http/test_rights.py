@@ -105,6 +105,8 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "POST /topics/{topic}/records": ("/topics/orders/records", {"json": {"value": "x"}}, ["write topic:orders"]),
     "GET /topics/{topic}/records": ("/topics/orders/records", {}, ["read topic:orders"]),
     "GET /topics/{topic}/records/{offset}": ("/topics/orders/records/0", {}, ["read topic:orders"]),
+    "GET /backup": ("/backup", {}, ["describe cluster"]),
+    "POST /backup/copies": ("/backup/copies", {}, ["alter cluster"]),
     "POST /topics/{topic}/conversion": ("/topics/orders/conversion", {}, ["alter topic:orders"]),
     "POST /topics/{topic}/copies": (
         "/topics/orders/copies",

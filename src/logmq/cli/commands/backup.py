@@ -1,0 +1,144 @@
+"""`logmq backup --to URL`, `logmq backup status` and `logmq backup verify`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import aclosing
+from secrets import token_hex
+
+import click
+import msgspec
+
+from logmq.cli.app import CommandGroup
+from logmq.cli.backups import (
+    BackupAddress,
+    describe,
+    exit_if_damaged,
+    from_option,
+    open_point,
+    showing_progress,
+    time_and_age,
+    until_option,
+)
+from logmq.cli.broker_options import server_option
+from logmq.cli.exits import ExitCode
+from logmq.cli.options import OutputFormat, format_option
+from logmq.cli.terminal import progress, visible_text
+from logmq.client.address import Address
+from logmq.client.backups import backup_objects, backup_statistics
+from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.http_link import HttpLink
+from logmq.storage.local.backup import restore as restoring
+from logmq.storage.local.backup.catalog import list_objects
+from logmq.storage.local.backup.format import STATES, BackupError
+from logmq.storage.local.backup.ownership import check_generation, claim
+from logmq.storage.local.backup.stores import connect_to_write, giving_up
+from logmq.storage.statistics import BackupStatistics
+
+
+@click.group(cls=CommandGroup, invoke_without_command=True, no_args_is_help=True)
+@click.option("url", "--to", type=BackupAddress(), help="Where to write a one-off backup: a new directory, or s3://...")
+@server_option
+@click.pass_context
+def backup(context: click.Context, url: str | None, server: Address) -> None:
+    """Make a consistent copy of a running broker with --to, or check a backup.
+
+    The copy has everything that the broker stores, as it was at one commit; `logmq restore` turns it into a data
+    directory. For a continuous backup, start the broker with --backup.
+    """
+    if context.invoked_subcommand is not None:
+        if url is not None or context.get_parameter_source("server") is click.core.ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"put the options after {context.invoked_subcommand}; --to is only for a new copy")
+        return
+    if url is None:
+        raise click.UsageError("say where to write the copy, as in: logmq backup --to /backups/today")
+    asyncio.run(_copy(server, url))
+
+
+async def _copy(server: Address, url: str) -> None:
+    objects = giving_up(await connect_to_write(url))
+    if await list_objects(objects, STATES):
+        raise BackupError(f"{url} has a backup already, which is never overwritten: choose another path")
+    generation = await claim(objects, token_hex(8))
+    with progress("copying", None, unit="bytes") as shown:
+        async with HttpLink(server, CONNECT_TIMEOUT_S) as link, aclosing(backup_objects(link, generation)) as made:
+            async for name, data in made:
+                if name.startswith(STATES):
+                    await check_generation(objects, generation)
+                await objects.put(name, data)
+                shown.advance(len(data), len(data))
+    await check_generation(objects, generation)
+    _, found = await open_point(url)
+    click.echo(f"copied to {url}: {describe(found.point, restoring.select(found.point, ()))}", err=True)
+
+
+@backup.command()
+@server_option
+@from_option(required=False, envvar=None, help="Look at the backup itself, instead of asking its broker.")
+@format_option
+def status(server: Address, url: str | None, output: OutputFormat) -> None:
+    """Show whether a broker's continuous backup works, and how far behind it is. Exits with 1 if it does not work."""
+    if url is not None:
+        _show_stored(url, output)
+        return
+    found = asyncio.run(_ask(server))
+    if output is OutputFormat.JSON:
+        click.echo(json.dumps(msgspec.to_builtins(found), indent=2))
+    else:
+        _print_facts(
+            ("backup", found.url),
+            ("state", f"{found.state}: {found.error}" if found.error else found.state),
+            ("behind", f"{found.lag_s:.1f} s"),
+            ("newest point", "none yet" if found.point_ms is None else time_and_age(found.point_ms)),
+            ("uploaded", f"{found.uploaded_bytes:,} bytes since the start"),
+            ("requests", f"{found.requests:,}, of which {found.failed_requests:,} failed"),
+        )
+    if found.error:
+        raise SystemExit(ExitCode.REFUSED)
+
+
+async def _ask(server: Address) -> BackupStatistics:
+    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+        return await backup_statistics(link)
+
+
+def _show_stored(url: str, output: OutputFormat) -> None:
+    _, found = asyncio.run(open_point(url))
+    point = found.point
+    size = restoring.size_of(restoring.select(point, ()))
+    if output is OutputFormat.JSON:
+        facts = {"url": url, "point_ms": point.time_ms, "earliest_ms": found.earliest_ms, "size_bytes": size}
+        click.echo(json.dumps({**facts, "problems": found.problems}, indent=2))
+    else:
+        _print_facts(
+            ("backup", url),
+            ("newest point", time_and_age(point.time_ms)),
+            ("oldest point", time_and_age(found.earliest_ms)),
+            ("size", f"{size:,} bytes to restore"),
+            *[("problem", problem) for problem in found.problems],
+        )
+    if found.problems:
+        raise SystemExit(ExitCode.REFUSED)
+
+
+def _print_facts(*facts: tuple[str, str]) -> None:
+    for name, text in facts:
+        click.echo(f"{name:<13} {visible_text(text)}")
+
+
+@backup.command()
+@from_option()
+@until_option
+def verify(url: str, until_ms: int | None) -> None:
+    """Read a whole backup, verify all checksums, and check that nothing is missing for a restore. Changes nothing."""
+    outcome = asyncio.run(_verify(url, until_ms))
+    click.echo(f"checked {url}: {describe(outcome.point, outcome.logs)}", err=True)
+    exit_if_damaged(outcome, "if the broker still has its data, give --backup a new path")
+    click.echo("no problems found", err=True)
+
+
+async def _verify(url: str, until_ms: int | None) -> restoring.Outcome:
+    objects, found = await open_point(url, until_ms)
+    with showing_progress("checking", restoring.size_of(restoring.select(found.point, ()))) as shown:
+        return await restoring.verify(objects, found, shown)

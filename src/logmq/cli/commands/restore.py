@@ -1,0 +1,54 @@
+"""`logmq restore`: rebuilds a data directory from a backup. Exit code: 1 if refused, or if the backup is damaged."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from logmq.cli.backups import describe, exit_if_damaged, from_option, open_point, showing_progress, until_option
+from logmq.cli.broker_options import TopicName
+from logmq.cli.exits import ExitCode
+from logmq.cli.options import PATH
+from logmq.cli.storage_options import DATA_DIR
+from logmq.server.descriptors import raise_descriptor_limit
+from logmq.storage.local.backup import restore as restoring
+from logmq.storage.local.files import Directory
+
+
+@click.command()
+@from_option()
+@click.option(
+    "--data-dir",
+    type=PATH,
+    default=DATA_DIR,
+    envvar="LOGMQ_DATA_DIR",
+    show_envvar=True,
+    help="The directory to restore into. It must be new or empty.",
+)
+@until_option
+@click.option("topics", "--topic", type=TopicName(), multiple=True, help="Restore only this topic; can be repeated.")
+def restore(url: str, data_dir: Path, until_ms: int | None, topics: tuple[str, ...]) -> None:
+    """Rebuild a data directory from a backup, as it was at one commit.
+
+    All checksums are verified. If the restore is interrupted, run the same command again to resume it.
+    """
+    try:
+        outcome = asyncio.run(_restore(url, data_dir, until_ms, topics))
+    except KeyboardInterrupt:
+        click.echo("\ninterrupted; run the same command again to resume", err=True)
+        raise SystemExit(ExitCode.INTERRUPTED) from None
+    click.echo(f"restored {data_dir}: {describe(outcome.point, outcome.logs)}", err=True)
+    exit_if_damaged(outcome, "everything else was restored, and the broker reports these offsets as damaged")
+
+
+async def _restore(url: str, path: Path, until_ms: int | None, topics: tuple[str, ...]) -> restoring.Outcome:
+    objects, found = await open_point(url, until_ms)
+    size = restoring.size_of(restoring.select(found.point, topics))
+    with (
+        closing(Directory(path, raise_descriptor_limit() // 2)) as directory,
+        showing_progress("restoring", size) as progress,
+    ):
+        return await restoring.restore(objects, found, directory, path, topics=topics, progress=progress)

@@ -1,0 +1,70 @@
+r"""The state of the continuous backup, and one-off backups.
+
+A one-off backup is sent to the client, which writes it to a store with its own credentials. So no request can make the
+broker write to a path or connect to an address. The response is a row of objects, each a line and its bytes:
+
+    packs/00000001-0000000001-4711 4790\n<4790 bytes>
+    end 0\n                                               the backup is complete
+    problem 93\n<a problem document>                      it is not
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing
+from typing import Annotated
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+
+from logmq.errors import LogMQError, Unavailable
+from logmq.limits import MIB
+from logmq.model import Octets
+from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.problems import NotFound, problem_of
+from logmq.protocols.http.requests.bodies import Query, answer_json, query_of
+
+OBJECTS = "application/octet-stream"
+
+
+class CopyQuery(Query, frozen=True):
+    """How to name the objects."""
+
+    generation: Annotated[
+        int, msgspec.Meta(ge=1, lt=1 << 20, description="the generation that the client has claimed in its store")
+    ] = 1
+
+
+async def describe_backup(request: Request) -> Response:
+    """Show whether the continuous backup works, and how far behind it is."""
+    backup = context_of(request).broker.store.store_statistics().backup
+    if backup is None:
+        raise NotFound("this broker has no continuous backup; start a single broker with --backup to get one")
+    return answer_json(backup, headers={"cache-control": "no-store"})
+
+
+async def copy_broker(request: Request) -> Response:
+    """Stream a consistent copy of everything that a single broker stores, as `logmq backup` reads it."""
+    context = context_of(request)
+    objects = context.broker.store.backup_objects(query_of(request, CopyQuery).generation)
+    return StreamingResponse(_framed(context, objects), headers={"cache-control": "no-store"}, media_type=OBJECTS)
+
+
+async def _framed(
+    context: HttpContext, objects: AsyncGenerator[tuple[str, Sequence[Octets]], None]
+) -> AsyncIterator[bytes]:
+    try:
+        async with aclosing(objects):
+            async for name, parts in objects:
+                if context.stopping.is_set():
+                    raise Unavailable("the broker is stopping")
+                data = b"".join(parts)
+                yield b"%b %d\n" % (name.encode(), len(data))
+                for start in range(0, len(data), MIB):
+                    yield data[start : start + MIB]
+        yield b"end 0\n"
+    except (LogMQError, OSError) as error:
+        known = error if isinstance(error, LogMQError) else Unavailable(f"a file cannot be read: {error.strerror}")
+        problem = msgspec.json.encode(problem_of(known))
+        yield b"problem %d\n%b" % (len(problem), problem)

@@ -1,0 +1,235 @@
+"""The backup of a running broker: a point about once a second, whatever happens to the store.
+
+Requests are repeated until they are answered. Meanwhile nothing piles up but the logs themselves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable
+from contextlib import suppress
+from math import inf
+
+from logmq.clock import Clock
+from logmq.config import Config
+from logmq.errors import LogMQError, StartupError
+from logmq.storage.local.backup.catalog import Found, find_point, show_time
+from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.ownership import Note
+from logmq.storage.local.backup.restore import has_data, restore, select, size_of
+from logmq.storage.local.backup.source import Source
+from logmq.storage.local.backup.stores import RetryingObjects, connect_to_write, giving_up
+from logmq.storage.local.backup.tidying import BytesLost, Tidier
+from logmq.storage.local.backup.writer import Writer, admit
+from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.objects.connecting import open_objects
+from logmq.storage.objects.contract import Objects, ServiceTimeout
+from logmq.storage.objects.errors import is_refusal
+from logmq.storage.statistics import BackupStatistics
+
+_log = logging.getLogger("logmq.backup")
+
+_FIRST_POINT_S = 3.0
+"""How long a start waits for the first point, so that a second broker on the same path is refused at its start."""
+_CONNECT_S = 10.0
+"""How long a directory that has been backed up before waits for the store at a start."""
+_REJOIN_S = 60.0
+"""After a refusal. A broker that took the backup over has written its first point by then, or it has given up."""
+_WARNING_INTERVAL_S = 60.0
+_PROGRESS_INTERVAL_S = 5.0
+
+
+class ContinuousBackup:
+    """Created by `prepare` before the directory is opened, and started afterwards. Belongs to the event loop."""
+
+    def __init__(self, objects: Objects, note: Note, config: Config, clock: Clock) -> None:
+        self._objects = RetryingObjects(objects, lambda error, attempt: self._report("failing", error))
+        self._note = note
+        self._config = config
+        self._clock = clock
+        self._url = config.backup or ""
+        self._found: Found | None = None
+        """The newest point at the start."""
+        self._restored = ""
+        self._state, self._error = "starting", ""
+        self._warning_due_s = -inf
+        self._covered_s = clock.monotonic()
+        self._is_idle = False
+        self._point_ms: int | None = None
+        self._stopping = asyncio.Event()
+        self._has_tried = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    @classmethod
+    async def prepare(cls, directory: Directory, config: Config, clock: Clock) -> ContinuousBackup:
+        """Test the store, restore an empty directory if the settings say so, and check that it may write there.
+
+        Raises: StartupError.
+        """
+        url = config.backup or ""
+        try:
+            objects = open_objects(url)
+            found = await _look(url, Note(directory))
+            restored = ""
+            if found is not None and config.backup_restore and not has_data(directory):
+                restored = await _restore(objects, found, directory, clock)
+            backup = cls(objects, Note(directory), config, clock)
+            if found is not None:
+                backup._note.check(found.point)
+        except BackupError as error:
+            raise BackupError(f"{url}: {error}") from error
+        except (OSError, SyncFailed) as error:
+            raise StartupError(f"{config.data_dir} cannot be restored or backed up: {error}") from error
+        backup._found, backup._restored = found, restored
+        return backup
+
+    async def start(self, source: Source) -> None:
+        """Begin to ship in the background. Raises: BackupError."""
+        found, self._found = self._found, None
+        if found is not None:
+            await admit(found.point, source, self._note)
+            self._point_ms = found.point.time_ms
+        self._task = asyncio.create_task(self._run(source))
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._has_tried.wait(), _FIRST_POINT_S)
+
+    async def close(self) -> None:
+        """Ship what is left, for up to `drain_timeout_ms`."""
+        if self._task is None:
+            return
+        self._stopping.set()
+        await asyncio.wait([self._task], timeout=max(1.0, self._config.drain_timeout_ms / 1000))
+        is_complete = self._task.done() and self._state == "ok"
+        self._task.cancel()
+        await asyncio.wait([self._task])
+        if not is_complete:
+            _log.warning("the latest changes are not in the backup; the next start uploads them", extra=self._facts())
+
+    def facts(self) -> Iterable[tuple[str, str]]:
+        """What the banner says."""
+        if self._restored:
+            yield "restored", self._restored
+        yield "backup", f"{self._url}; NOT WORKING: {self._error}" if self._error else self._url
+
+    def statistics(self) -> BackupStatistics:
+        """How the backup is doing."""
+        lag_s = 0.0 if self._is_idle else max(0.0, self._clock.monotonic() - self._covered_s)
+        counted = self._objects
+        return BackupStatistics(
+            *(self._url, self._state, self._error or None, round(lag_s, 3), self._point_ms),
+            *(counted.uploaded_size, counted.request_count, counted.failure_count),
+        )
+
+    # -- in the background -------------------------------------------------------------------------------------------
+
+    async def _run(self, source: Source) -> None:
+        afresh = False
+        while True:
+            try:
+                await self._write(await Writer.join(self._objects, source, self._note, afresh=afresh))
+                return
+            except BytesLost as error:
+                _log.error("the backup is damaged, so everything is uploaded again", extra={"reason": str(error)})
+                afresh = True
+            except Exception as error:
+                self._report("refused" if isinstance(error, BackupError) else "failing", error)
+                if await self._pause(_REJOIN_S):
+                    return
+
+    async def _write(self, writer: Writer) -> None:
+        """Ship until the broker stops. Raises: BackupError, BytesLost."""
+        tidier = Tidier(self._objects, writer.uploads, self._clock, self._config.backup_retention_ms)
+        tidying: asyncio.Task[None] | None = None
+        loop, is_last = asyncio.get_running_loop(), False
+        try:
+            while True:
+                due_s = loop.time() + self._config.backup_interval_ms / 1000
+                await self._ship(writer)
+                if is_last:
+                    return
+                if tidying is not None and tidying.done():
+                    tidying = tidying.result()
+                if tidying is None and writer.point is not None and tidier.is_due(writer.point):
+                    tidying = asyncio.create_task(tidier.tidy(writer.point.copy()))
+                is_last = await self._pause(due_s - loop.time())
+        finally:
+            if tidying is not None:
+                tidying.cancel()
+                await asyncio.gather(tidying, return_exceptions=True)
+
+    async def _ship(self, writer: Writer) -> None:
+        before, self._is_idle = self._objects.uploaded_size, False
+        try:
+            await writer.ship()
+        except BackupError:
+            raise
+        except (LogMQError, OSError) as error:
+            self._report("failing", error)
+            return
+        self._covered_s, self._is_idle = writer.covered_s, self._objects.uploaded_size == before
+        self._point_ms = None if writer.point is None else writer.point.time_ms
+        if self._error and not self._is_idle:
+            _log.info("the backup works again", extra={"backup": self._url})
+        self._state, self._error = "ok", ""
+        self._has_tried.set()
+
+    async def _pause(self, seconds: float) -> bool:
+        """Wait, but not once the broker is stopping. Returns whether it is."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._stopping.wait(), max(0.001, seconds))
+        return self._stopping.is_set()
+
+    def _report(self, state: str, error: Exception) -> None:
+        is_news = state == "refused" and self._state != state
+        self._state, self._error, self._is_idle = state, str(error) or repr(error), False
+        self._has_tried.set()
+        if is_news or self._clock.monotonic() >= self._warning_due_s:
+            self._warning_due_s = self._clock.monotonic() + _WARNING_INTERVAL_S
+            is_expected = isinstance(error, ServiceTimeout | LogMQError | OSError)
+            _log.log(
+                logging.WARNING if is_expected and state == "failing" else logging.ERROR,
+                "the backup is not working; the broker keeps serving, and will retry",
+                exc_info=None if is_expected else error,
+                extra=self._facts(),
+            )
+
+    def _facts(self) -> dict[str, object]:
+        reason = self._error or "the upload is still in progress"
+        return {"backup": self._url, "reason": reason, "behind_s": round(self.statistics().lag_s)}
+
+
+async def _look(url: str, note: Note) -> Found | None:
+    """Test the store, and find its newest point. A directory that has a backup need not wait for a store that is away.
+
+    Raises: StartupError.
+    """
+    try:
+        async with asyncio.timeout(_CONNECT_S if note.exists else None):
+            objects = await connect_to_write(url)
+    except TimeoutError:
+        return None
+    except StartupError as error:
+        if note.exists and isinstance(error.__cause__, ServiceTimeout) and not is_refusal(error.__cause__):
+            return None
+        raise
+    return await find_point(giving_up(objects))
+
+
+async def _restore(objects: Objects, found: Found, directory: Directory, clock: Clock) -> str:
+    """Restore the newest point; returns what the banner says about it."""
+    time, due_s = show_time(found.point.time_ms), clock.monotonic() + _PROGRESS_INTERVAL_S
+    done, total = 0, size_of(select(found.point, ()))
+    _log.info("the data directory is empty, so it is restored", extra={"point": time, "bytes": total})
+
+    def progress(size: int) -> None:
+        nonlocal done, due_s
+        done += size
+        if clock.monotonic() >= due_s:
+            due_s = clock.monotonic() + _PROGRESS_INTERVAL_S
+            _log.info("restoring", extra={"done": f"{done / max(1, total):.0%}"})
+
+    findings = (await restore(giving_up(objects), found, directory, directory.path, progress=progress)).findings()
+    for finding in findings:
+        _log.error("the backup is damaged; the rest was restored", extra={"reason": finding})
+    return f"from the backup, as of {time}" + ("; INCOMPLETE: see the log" if findings else "")

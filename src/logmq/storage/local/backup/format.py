@@ -1,0 +1,221 @@
+"""The objects of a backup.
+
+A *point* describes the data directory at one commit. It has no records itself: it says which *streams* make up each
+file. A stream is a stretch of one file that one generation of the backup has uploaded. Its bytes never change, so they
+can move from one object to another without any point being rewritten.
+
+    generations/<g>, claims/<g>/<token>    each start of a broker begins a generation (ownership.py)
+    states/<g>-<n>-<time ms>.a and .b      all of point n, twice, since nothing can be restored without it
+    recent/<g>-<n>                         the changes from point n-2 to n, and the new bytes if there are few
+    history/<g>-<first n>-<last n>         the changes of many points, merged from recent/
+    packs/<g>-<number>-<size>              bytes only
+
+All but the first two have the same layout, with little-endian numbers:
+
+    magic "LMQBACKP" | version u32 | header size u32 | crc32c u32 of the 16 bytes before and of the header
+    header   `Header` as MessagePack, compressed with zstd
+    data     the bytes of the header's pieces, one after another
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import cramjam
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from logmq.checksum import crc32c
+from logmq.errors import StartupError
+from logmq.model import Format, TopicPartition
+from logmq.storage.local.index import IndexEntry
+
+STATES, RECENT, HISTORY, PACKS = "states/", "recent/", "history/", "packs/"
+
+_MAGIC = b"LMQBACKP"
+_VERSION = 1
+_PREFIX = struct.Struct("<8sIII")
+_CHECKED_SIZE = 16
+_STREAM_BITS = 40
+_NAME = re.compile(r"[a-z]+/(\d+)-(\d+)(?:-(\d+))?(?:\.[ab])?")
+
+
+class BackupError(StartupError):
+    """A backup cannot be written or restored as things are."""
+
+
+class ObjectDamaged(Exception):
+    """An object's header does not match its checksum."""
+
+
+class Run(NamedTuple):
+    """The part of a file that one stream has: from the end of the run before it, up to position `end`."""
+
+    stream: int
+    end: int
+
+
+class StoredSegment(Struct, frozen=True, array_like=True):
+    """A segment at one point. Its index is the entries in `entries`, followed by `end` unless the segment is empty."""
+
+    base_offset: int
+    end: IndexEntry
+    since: int
+    """The position of the last boundary before `end`, from which the checksum in `end` counts."""
+    is_first: bool
+    """See `Index.is_first`."""
+    records: tuple[Run, ...]
+    entries: tuple[Run, ...]
+    entries_crc: int
+
+
+class StoredLog(Struct, frozen=True, array_like=True):
+    """A log at one point."""
+
+    log_id: int
+    format: Format
+    checkpoint: bytes
+    """A checkpoint file with this log alone: its start, end, producers and transactions."""
+    segments: tuple[StoredSegment, ...]
+
+    def streams(self) -> set[int]:
+        """The streams of its files."""
+        return {run.stream for segment in self.segments for run in (*segment.records, *segment.entries)}
+
+
+class Point(Struct, frozen=True):
+    """The data directory at one commit, or only what has changed since the point before. None means removed."""
+
+    generation: int
+    token: str
+    """Drawn at random for the generation."""
+    number: int
+    """Counts the points of a generation, from 1."""
+    time_ms: int
+    commit: int
+    next_stream: int
+    """All streams that begin later have this id or a higher one."""
+    deletions: int
+    """Grows whenever streams go out of use."""
+    logs: dict[TopicPartition, StoredLog | None]
+    rows: dict[str, str | None]
+    """The contents of `meta.sqlite`; see `SqliteMeta.frozen`."""
+
+    def followed_by(self, change: Point) -> Point:
+        """The next point. It takes over this one's dictionaries, so this one must not be used any more."""
+        for partition, log in change.logs.items():
+            self.logs[partition] = log
+            if log is None:
+                del self.logs[partition]
+        for key, row in change.rows.items():
+            self.rows[key] = row
+            if row is None:
+                del self.rows[key]
+        return replace(change, logs=self.logs, rows=self.rows)
+
+    def copy(self) -> Point:
+        """A copy that `followed_by` on this point leaves as it is."""
+        return replace(self, logs=dict(self.logs), rows=dict(self.rows))
+
+    def stored_logs(self) -> Iterator[tuple[TopicPartition, StoredLog]]:
+        """The logs that exist."""
+        return ((partition, log) for partition, log in self.logs.items() if log is not None)
+
+    def streams(self) -> set[int]:
+        """The streams of all logs."""
+        return {stream for _, log in self.stored_logs() for stream in log.streams()}
+
+
+class Piece(Struct, frozen=True, array_like=True, gc=False):
+    """Bytes of a stream, which belong at `position` of its file."""
+
+    stream: int
+    position: int
+    size: int
+    crc: int
+    offset: int
+    """That of the record at `position`; -1 if none is known to begin there."""
+
+
+class Header(Struct, frozen=True):
+    """What an object holds."""
+
+    points: list[Point] = []
+    pieces: list[Piece] = []
+
+
+def encode_header(points: Iterable[Point] = (), pieces: Sequence[Piece] = ()) -> bytes:
+    """The bytes of an object up to its data."""
+    header = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(Header(list(points), list(pieces))), level=1))
+    checked = _PREFIX.pack(_MAGIC, _VERSION, len(header), 0)[:_CHECKED_SIZE]
+    return _PREFIX.pack(_MAGIC, _VERSION, len(header), crc32c(header, crc32c(checked))) + header
+
+
+def data_position(beginning: bytes) -> int:
+    """Where the data begins in an object that begins with these bytes. Raises: ObjectDamaged."""
+    if len(beginning) < _PREFIX.size or not beginning.startswith(_MAGIC):
+        raise ObjectDamaged
+    return _PREFIX.size + int(_PREFIX.unpack_from(beginning)[2])
+
+
+def decode_header(data: bytes) -> Header:
+    """The header in the bytes of an object up to its data. Raises: ObjectDamaged, BackupError."""
+    _, version, _, crc = _PREFIX.unpack_from(data)
+    header = data[_PREFIX.size :]
+    if crc32c(header, crc32c(data[:_CHECKED_SIZE])) != crc:
+        raise ObjectDamaged
+    if version > _VERSION:
+        raise BackupError(
+            f"the backup has version {version}, this LogMQ knows version {_VERSION}: use the newer LogMQ that wrote it"
+        )
+    return msgspec.msgpack.decode(bytes(cramjam.zstd.decompress(header)), type=Header)
+
+
+def first_stream(generation: int) -> int:
+    """The lowest id of a generation's streams."""
+    return generation << _STREAM_BITS
+
+
+def generation_of(stream: int) -> int:
+    """The generation that has uploaded a stream."""
+    return stream >> _STREAM_BITS
+
+
+class ObjectName(NamedTuple):
+    """The numbers in the name of an object, by which objects of one kind are ordered."""
+
+    generation: int
+    number: int
+    detail: int
+    """The time of a state, the size of a pack, or the number of the last point in an object of changes."""
+    name: str
+
+
+def parse_names(names: Iterable[str]) -> list[ObjectName]:
+    """The names in order, without those that are not a backup's."""
+    found = [match for match in map(_NAME.fullmatch, names) if match]
+    return sorted(ObjectName(int(one[1]), int(one[2]), int(one[3] or one[2]), one[0]) for one in found)
+
+
+def state_names(point: Point) -> list[str]:
+    """The two objects that hold all of a point."""
+    return [f"{STATES}{point.generation:08}-{point.number:010}-{point.time_ms}.{copy}" for copy in "ab"]
+
+
+def recent_name(generation: int, number: int) -> str:
+    """The object that adds a point."""
+    return f"{RECENT}{generation:08}-{number:010}"
+
+
+def history_name(first: Point, last: Point) -> str:
+    """The object with the changes of these points, and of those between them."""
+    return f"{HISTORY}{first.generation:08}-{first.number:010}-{last.number:010}"
+
+
+def pack_name(generation: int, number: int, size: int) -> str:
+    """The object with `size` bytes of data."""
+    return f"{PACKS}{generation:08}-{number:010}-{size}"

@@ -1,0 +1,105 @@
+"""Which directory may write to a backup: one at a time, and only one that has everything in the backup.
+
+**Generations.** A broker claims the next generation when it starts, and writes only objects with that number in their
+names, so what two brokers write is never mixed. A point counts once its writer has seen, after writing it, that there
+is no later generation. A claim needs no conditional request, which not all stores have: the claimant writes an object
+with a random token, and owns the generation if a listing then shows no other. Of two claimants, at least one sees both.
+
+**The note.** Before each point, the broker writes the token and the point's number to the file `backup` in its data
+directory; a restore writes those of the point that it has restored. So a directory whose note lacks the backup's newest
+point is a stranger, an older copy, or a machine that has been replaced.
+
+    backup   JSON behind a checksum (checked.py): the last number of each token, padded to one sector
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from logmq.storage.local.backup.catalog import show_time
+from logmq.storage.local.backup.format import BackupError, Point
+from logmq.storage.local.compaction import checked
+from logmq.storage.local.files import Files
+from logmq.storage.local.names import BACKUP
+from logmq.storage.objects.contract import ObjectMissing, Objects
+
+_GENERATIONS, _CLAIMS = "generations/", "claims/"
+_NOTE_SIZE = 512
+"""A sector is written whole or not at all, and overwriting it needs no space."""
+_TOKENS_MAX = 8
+
+
+class Refused(BackupError):
+    """This directory must not write to the backup."""
+
+
+class Note:
+    """The file `backup`."""
+
+    def __init__(self, files: Files) -> None:
+        """Read it, if there is one. Raises: OSError."""
+        self._files = files
+        self._numbers: dict[str, int] = {}
+        self._is_created = False
+        with suppress(FileNotFoundError):
+            if body := checked.decode(files.open(BACKUP).read_at(0, _NOTE_SIZE).rstrip()):
+                self._numbers = msgspec.json.decode(body, type=dict[str, int])
+
+    @property
+    def exists(self) -> bool:
+        """Whether the directory has been backed up before, or was restored."""
+        return bool(self._numbers)
+
+    def check(self, newest: Point) -> None:
+        """Check that the directory descends from the newest point of a backup. Raises: Refused."""
+        number = self._numbers.get(newest.token)
+        if number is None:
+            reason = "another broker has taken it over" if self.exists else "it was not made from this data directory"
+            raise refusal(newest, reason)
+        if number < newest.number:
+            raise refusal(newest, "this data directory is older")
+        self._numbers[newest.token] = self._numbers.pop(newest.token)  # the last to be forgotten
+
+    def write(self, token: str, number: int) -> None:
+        """Note a point. Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed."""
+        self._numbers = dict([*{**self._numbers, token: number}.items()][-_TOKENS_MAX:])
+        file = self._files.create(BACKUP)
+        file.write_at(0, [checked.encode(msgspec.json.encode(self._numbers)).ljust(_NOTE_SIZE)])
+        file.sync()
+        if not self._is_created:
+            self._files.sync_names()
+            self._is_created = True
+
+
+def refusal(newest: Point, reason: str) -> Refused:
+    """The error for a directory that must not continue the backup."""
+    return Refused(
+        f"refusing to overwrite the backup, last written at {show_time(newest.time_ms)}, because {reason}. To continue"
+        " from the backup, restore it into an empty directory (logmq restore, or --backup-restore). To keep this"
+        " directory's data, give --backup another path"
+    )
+
+
+async def claim(objects: Objects, token: str, after: int = 0) -> int:
+    """Begin a generation later than all others, and than `after`; returns its number. Earlier ones are fenced."""
+    while True:
+        numbers = [name.removeprefix(_GENERATIONS) for name in await objects.names(_GENERATIONS)]
+        generation = max([after, *map(int, filter(str.isdecimal, numbers))]) + 1
+        await objects.put(_generation_name(generation), b"LogMQ")
+        claims = f"{_CLAIMS}{generation:08}/"
+        await objects.put(claims + token, b"LogMQ")
+        if await objects.names(claims) == [claims + token]:
+            return generation
+
+
+async def check_generation(objects: Objects, generation: int) -> None:
+    """Check that nobody has begun a later generation. Raises: Refused."""
+    with suppress(ObjectMissing):
+        await objects.get(_generation_name(generation + 1), 0, 1)
+        raise Refused("another broker has taken over the backup; stop one of them, or give --backup another path")
+
+
+def _generation_name(generation: int) -> str:
+    return f"{_GENERATIONS}{generation:08}"

@@ -1,0 +1,291 @@
+"""Rebuilding a data directory as it was at one point, and verifying that this is possible.
+
+    1. The file `restoring` is created.        a broker refuses the directory, and another restore may continue in it
+    2. Records and index entries are fetched.
+    3. The indexes are completed, and the checkpoint, `meta.sqlite` and an empty journal are written.
+    4. Everything is synced, and `restoring` is removed.
+
+The result looks as if the broker had been stopped cleanly. Bytes that the backup has lost are recorded as damaged in
+the index, so reading them fails with an error that names their offsets, and all others are served.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import Struct
+
+from logmq.clock import SYSTEM_CLOCK
+from logmq.config import Config
+from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THREADS
+from logmq.model import INTERNAL_TOPICS, TopicPartition
+from logmq.records.codec import CODECS
+from logmq.storage.local import checkpoint
+from logmq.storage.local.backup.catalog import Found, StoredObject, list_objects, show_time
+from logmq.storage.local.backup.download import Download, Hole
+from logmq.storage.local.backup.format import (
+    HISTORY,
+    STATES,
+    BackupError,
+    ObjectDamaged,
+    Point,
+    StoredLog,
+    StoredSegment,
+)
+from logmq.storage.local.backup.ownership import Note
+from logmq.storage.local.compaction import notes
+from logmq.storage.local.files import Directory, File, Files
+from logmq.storage.local.index import ENTRY_SIZE, HEADER_SIZE, IndexEntry, encode_entry, encode_header
+from logmq.storage.local.journal import create_journal_file
+from logmq.storage.local.meta import SqliteMeta
+from logmq.storage.local.names import BACKUP, CHECKPOINT, META, RESTORING, index_name, log_name, parse_segment
+from logmq.storage.local.opened import OpenFiles
+from logmq.storage.local.recovery.inventory import DamagedRange
+from logmq.storage.local.recovery.repair import read_records, scan
+from logmq.storage.local.segment import Segment
+from logmq.storage.local.tail import Tail
+from logmq.storage.objects.contract import ObjectMissing, Objects
+from logmq.threads import ThreadPool
+
+_FILLER = b"\x7f"
+"""Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""
+_CHECK_DESCRIPTORS_MAX = 128
+
+Progress = Callable[[int], None]
+"""Called with the size of the records that have just arrived."""
+
+
+class Outcome(Struct, frozen=True):
+    """What was restored, or would be."""
+
+    point: Point
+    logs: Mapping[TopicPartition, StoredLog]
+    problems: list[str]
+    """What is wrong with objects."""
+    lost: list[DamagedRange]
+
+    def findings(self) -> list[str]:
+        """The problems, and a sentence for each lost range."""
+        lost = [
+            f"{one.partition}: offsets {one.first_offset} to {one.next_offset - 1} are missing" for one in self.lost
+        ]
+        return [*self.problems, *lost]
+
+
+def has_data(files: Files) -> bool:
+    """Whether a directory has any of a broker's files, other than those of an unfinished restore."""
+    names = files.sizes()
+    return RESTORING not in names and any(name in (META, CHECKPOINT) or parse_segment(name) for name in names)
+
+
+async def restore(
+    objects: Objects,
+    found: Found,
+    files: Files,
+    path: Path,
+    *,
+    topics: Collection[str] = (),
+    progress: Progress = lambda size: None,
+) -> Outcome:
+    """Restore a point into the locked directory at `path`: all topics, or only these and the internal ones.
+
+    Durability: the directory is complete once this returns. Raises: BackupError, OSError, SyncFailed.
+    """
+    point, logs = found.point, select(found.point, topics)
+    if has_data(files):
+        raise BackupError(f"{path} has data already, and a restore never overwrites any: choose an empty directory")
+    opened = OpenFiles(files, OPEN_FILES_MAX)
+    sizes = await asyncio.to_thread(_begin, files, opened, logs, path)
+    download = Download(objects, logs, opened, sizes)
+    await download.run(progress)
+    lost = await asyncio.to_thread(_complete_logs, opened, logs, download.holes())
+    await _write_meta(path, point, {partition.topic for partition in logs} if topics else None)
+    await asyncio.to_thread(_finish, files, point, logs, is_whole=not topics)
+    return Outcome(point, logs, _problems(found, download.damaged), lost)
+
+
+async def verify(objects: Objects, found: Found, progress: Progress = lambda size: None) -> Outcome:
+    """Read all objects and check them, and find what a restore of this point would lack. Raises: BackupError."""
+    logs = select(found.point, ())
+    with (
+        TemporaryDirectory(prefix="logmq-verify-") as scratch,
+        closing(Directory(Path(scratch), _CHECK_DESCRIPTORS_MAX, is_temporary=True)) as files,
+    ):
+        opened = OpenFiles(files, OPEN_FILES_MAX)
+        await asyncio.to_thread(_begin, files, opened, logs, files.path)
+        download = Download(objects, logs, opened, {}, only_check=True)
+        await download.run(progress)
+        lost = _complete_logs(opened, logs, download.holes(), has_records=False)
+    for one in [*await list_objects(objects, STATES), *await list_objects(objects, HISTORY)]:
+        try:
+            await StoredObject.open(objects, one.name)
+        except ObjectMissing:
+            continue  # it has just expired
+        except ObjectDamaged:
+            download.damaged.add(one.name)
+    return Outcome(found.point, logs, _problems(found, download.damaged), lost)
+
+
+def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, StoredLog]:
+    """The logs of these topics and of the internal ones; without any topics, all. Raises: BackupError."""
+    logs = dict(point.stored_logs())
+    for topic in topics:
+        if TopicPartition(topic, 0) not in logs:
+            raise BackupError(
+                f"the backup has no topic {topic!r} at {show_time(point.time_ms)}; if it was deleted, choose a time"
+                " before that with --until"
+            )
+    return {one: log for one, log in logs.items() if not topics or one.topic in topics or one.topic in INTERNAL_TOPICS}
+
+
+def size_of(logs: Mapping[TopicPartition, StoredLog]) -> int:
+    """The bytes of the records of these logs."""
+    return sum([segment.end.position for log in logs.values() for segment in log.segments])
+
+
+def _problems(found: Found, damaged: set[str]) -> list[str]:
+    return list(dict.fromkeys([*found.problems, *(f"{name} is damaged" for name in sorted(damaged))]))
+
+
+def _begin(files: Files, opened: OpenFiles, logs: Mapping[TopicPartition, StoredLog], path: Path) -> dict[str, int]:
+    """Step 1, and create the files. Returns the sizes of those that an interrupted restore has left."""
+    files.create(RESTORING)
+    files.sync_names()
+    names = [
+        name(partition, segment.base_offset)
+        for partition, log in logs.items()
+        for segment in log.segments
+        for name in (log_name, index_name)
+    ]
+    sizes = files.sizes()
+    for name in sorted(sizes.keys() - names):
+        if name == BACKUP or parse_segment(name):  # it was restoring another point
+            files.unlink(name)
+    for file in path.glob(f"{META}*"):
+        file.unlink()
+    for name in names:
+        opened.create(name)
+    return {name: sizes[name] for name in names if name in sizes}
+
+
+def _complete_logs(
+    opened: OpenFiles,
+    logs: Mapping[TopicPartition, StoredLog],
+    holes: Mapping[str, list[Hole]],
+    *,
+    has_records: bool = True,
+) -> list[DamagedRange]:
+    """Give all files their ends, and sync them. Returns the offsets that are lost."""
+
+    def complete(partition: TopicPartition) -> list[DamagedRange]:
+        lost: list[DamagedRange] = []
+        log = logs[partition]
+        for stored in log.segments:
+            segment = _complete_index(opened, partition, log.log_id, stored, holes)
+            if has_records:
+                _fill(segment.file, holes.get(segment.name, ()), 0)
+                segment.file.truncate(stored.end.position)
+            if segment.name in holes or segment.index.name in holes:
+                for first, following in _mend(segment, log, holes.get(segment.name, []), has_records=has_records):
+                    if lost and lost[-1].next_offset == first:
+                        lost[-1].next_offset = following
+                    else:
+                        lost.append(DamagedRange(partition, first, following))
+            segment.file.sync()
+            opened.get(segment.index.name).sync()
+        return lost
+
+    with ThreadPool(WORK_THREADS, "logmq-restore") as threads:
+        return [one for lost in threads.map(complete, sorted(logs)) for one in lost]
+
+
+def _complete_index(
+    opened: OpenFiles, partition: TopicPartition, log_id: int, stored: StoredSegment, holes: Mapping[str, list[Hole]]
+) -> Segment:
+    size = stored.entries[-1].end if stored.entries else 0
+    last = encode_entry(stored.end) if stored.end.position else b""
+    segment = Segment(opened, partition, stored.base_offset, (size + len(last)) // ENTRY_SIZE, log_id)
+    segment.index.is_first = stored.is_first
+    file = opened.get(segment.index.name)
+    _fill(file, holes.get(segment.index.name, ()), HEADER_SIZE)
+    file.write_at(0, [encode_header(stored.base_offset, log_id, is_first=stored.is_first)])
+    file.truncate(HEADER_SIZE + size)
+    file.write_at(HEADER_SIZE + size, [last])
+    return segment
+
+
+def _fill(file: File, holes: Sequence[Hole], shift: int) -> None:
+    for hole in holes:
+        for position in range(hole.start, hole.end, MIB):
+            file.write_at(shift + position, [_FILLER * min(MIB, hole.end - position)])
+
+
+def _mend(segment: Segment, log: StoredLog, holes: list[Hole], *, has_records: bool) -> Iterator[tuple[int, int]]:
+    """Rewrite the index of a segment that lacks records or entries. Yields the ranges of offsets that are lost.
+
+    Without the records, a range begins at the boundary before the hole instead of the last whole record.
+    """
+    boundaries = _boundaries(segment, holes)
+    segment.index.cut(0)
+    codec, tail = CODECS[log.format], Tail(segment.index, segment.origin())
+    for entry, since in boundaries:
+        hole = next((one for one in holes if one.start < entry.position and one.end > tail.position), None)
+        if hole is None and (since == tail.position or not has_records):
+            segment.index.append(entry)
+            tail = Tail(segment.index, entry)
+        elif hole is None:
+            scan(segment.file, codec, tail, entry)
+        else:
+            for found in read_records(segment.file, codec, tail.position, hole.start) if has_records else ():
+                whole = found.boundaries
+                tail.add(found.data, whole.starts, whole.offsets, whole.offset_count, entry.timestamp_ms)
+            tail.close(entry.timestamp_ms)
+            yield tail.offset, entry.offset
+            tail.skip(b"", entry)
+    segment.index.write(len(segment.index))
+
+
+def _boundaries(segment: Segment, holes: list[Hole]) -> list[tuple[IndexEntry, int | None]]:
+    """The known boundaries, each with the position from which its checksum counts, if that is known."""
+    ends = sorted([hole for hole in holes if hole.next_offset >= 0], reverse=True)
+    found: list[tuple[IndexEntry, int | None]] = []
+    since: int | None = 0
+    for entry in segment.index.salvage():
+        if entry is not None:
+            while ends and ends[-1].end <= entry.position:
+                if (hole := ends.pop()).end < entry.position:
+                    found.append((IndexEntry(hole.next_offset, hole.end, entry.timestamp_ms, 0), None))
+            found.append((entry, since))
+        since = None if entry is None else entry.position
+    return found
+
+
+async def _write_meta(path: Path, point: Point, topics: Collection[str] | None) -> None:
+    """Create `meta.sqlite`, with only these topics if there are any."""
+    meta = SqliteMeta(path, Config(), SYSTEM_CLOCK)
+    try:
+        await meta.load_rows([row for row in point.rows.values() if row is not None])
+        for topic in await meta.topics() if topics is not None else ():
+            if topic.name not in (topics or ()):
+                await meta.begin_drop(topic.name)
+                await meta.finish_drop(topic.name)
+    finally:
+        await meta.close()
+
+
+def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog], *, is_whole: bool) -> None:
+    """The rest of steps 3 and 4. Only a whole directory may continue the backup."""
+    states: dict[int, checkpoint.LogCheckpoint] = {}
+    for log in logs.values():
+        states |= (checkpoint.decode(log.checkpoint) or checkpoint.EMPTY).logs
+    create_journal_file(files, 1, JOURNAL_FIRST_FILE_SIZE, beside_commits=False)
+    notes.write(files, {})
+    if is_whole:
+        Note(files).write(point.token, point.number)
+    checkpoint.write(files, checkpoint.Checkpoint(point.commit, point.time_ms, states))
+    files.unlink(RESTORING)
+    files.sync_names()

@@ -1,0 +1,83 @@
+"""The object store of a backup: connecting to it, and repeating the requests that fail."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from typing import TypeVar
+
+from logmq.model import Octets
+from logmq.storage.local.backup.format import BackupError
+from logmq.storage.objects.connecting import connect, directory_of
+from logmq.storage.objects.contract import Objects, ServiceTimeout
+from logmq.storage.objects.errors import is_refusal
+
+T = TypeVar("T")
+
+RETRY_S = 0.1
+_RETRY_MAX_S = 5.0
+_ATTEMPTS_MAX = 10
+"""For a command, or a start: with the pauses between them, about half a minute."""
+
+
+async def connect_to_write(url: str) -> Objects:
+    """Connect to a store and test it. A new directory is private, as it will have the keys of passwords.
+
+    Raises: StartupError.
+    """
+    if (directory := directory_of(url)) is not None:
+        with suppress(OSError):  # the test reports it
+            directory.mkdir(0o700, parents=True)
+    return await connect(url)
+
+
+def giving_up(objects: Objects) -> Objects:
+    """The same objects, with a few retries. After those, requests raise BackupError."""
+
+    def on_failure(error: ServiceTimeout, attempt: int) -> None:
+        if attempt >= _ATTEMPTS_MAX or is_refusal(error):
+            raise BackupError(f"the object store cannot be used: {error}") from error
+
+    return RetryingObjects(objects, on_failure)
+
+
+class RetryingObjects:
+    """`Objects` that repeat a request, with growing pauses, until it is answered."""
+
+    def __init__(self, objects: Objects, on_failure: Callable[[ServiceTimeout, int], None]) -> None:
+        """`on_failure` is called with each error and the number of the attempt. It may raise, to give up."""
+        self._objects = objects
+        self._on_failure = on_failure
+        self.uploaded_size = self.request_count = self.failure_count = 0
+
+    async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
+        attempt, pause_s = 0, RETRY_S
+        while True:
+            self.request_count += 1
+            try:
+                return await request()
+            except ServiceTimeout as error:
+                attempt += 1
+                self.failure_count += 1
+                self._on_failure(error, attempt)
+            await asyncio.sleep(pause_s)
+            pause_s = min(_RETRY_MAX_S, 2 * pause_s)
+
+    async def put(self, name: str, *parts: Octets) -> None:
+        """See `Objects.put`. An attempt that arrives late does no harm, as it has the same bytes."""
+        await self._ask(lambda: self._objects.put(name, *parts))
+        self.uploaded_size += sum(map(len, parts))
+
+    async def get(self, name: str, start: int, size: int) -> bytes:
+        """See `Objects.get`."""
+        return await self._ask(lambda: self._objects.get(name, start, size))
+
+    async def names(self, prefix: str) -> list[str]:
+        """See `Objects.names`."""
+        return await self._ask(lambda: self._objects.names(prefix))
+
+    async def delete(self, names: Iterable[str]) -> None:
+        """See `Objects.delete`."""
+        name_list = list(names)
+        await self._ask(lambda: self._objects.delete(name_list))

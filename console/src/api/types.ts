@@ -32,6 +32,13 @@ export interface Connections {
   max: number;
 }
 
+export interface Backup {
+  url: string;
+  state: "starting" | "ok" | "failing" | "refused";
+  error: string | null;
+  lag_s: number;
+}
+
 export interface Broker {
   version: string;
   cluster_id: string;
@@ -48,6 +55,8 @@ export interface Broker {
   recovery: Record<string, unknown>;
   /** Null for a broker on local files. */
   cluster: { lanes_led: number } | null;
+  /** Null without a continuous backup. */
+  backup: Backup | null;
 }
 
 /** Counts of observations at or below each bound; the last bound is no number but stands for all. */

@@ -11,6 +11,7 @@ import { Chart, type Line } from "../ui/chart";
 import { Commands, type Client } from "../ui/copy";
 import { Badge, Facts, Notice, Page, Waiting, type Tone } from "../ui/page";
 import { Panel } from "../ui/panel";
+import { BackupFact, BackupProblem } from "./backup";
 
 /** Headline rates are taken over this time, so that they can be read. */
 const RATE_SPAN_MS = 5_000;
@@ -36,6 +37,7 @@ export function Overview() {
   }
   return (
     <Page title="Overview" facts={<BrokerFacts facts={facts} />}>
+      {facts.backup && <BackupProblem backup={facts.backup} />}
       {facts.topic_count === 0 && <FirstMessage />}
       <div class="panels">
         <Appends looks={looks} />
@@ -59,6 +61,7 @@ function BrokerFacts({ facts }: { facts: Broker }) {
       <span>version {facts.version}</span>
       <span>up {duration(Date.now() - facts.started_ms)}</span>
       {facts.cluster ? <a href={link("cluster")}>leads {plural(facts.cluster.lanes_led, "lane")}</a> : <SyncFact sync={facts.sync} />}
+      {facts.backup && <BackupFact backup={facts.backup} />}
     </>
   );
 }

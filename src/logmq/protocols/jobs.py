@@ -1,4 +1,4 @@
-"""The rights that operations on queues need, the same in every protocol.
+"""What all protocols do around operations on queues: check rights, and return jobs that cannot reach their worker.
 
 | to                                           | on the group  | on the topic                     |
 |----------------------------------------------|---------------|----------------------------------|
@@ -6,15 +6,20 @@
 | see counts                                   | describe      | describe                         |
 | list jobs, which shows their messages        | describe      | read                             |
 | change settings                              | alter_configs | write, on a dead-letter topic    |
-| delete queues                                | delete        |                                  |
+| delete queues                                | delete        | read, to delete a single queue   |
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.jobs import Ack, Outcome, Receipt, Taken, TakeRequest
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.errors import LogMQError, NotAuthorized
 from logmq.security.access import Access, Operation, ResourceType
+from logmq.security.session import Session
 
 
 def require_work(access: Access, group: str, topics: Iterable[str]) -> None:
@@ -43,3 +48,29 @@ def require_settings(access: Access, group: str, changes: Mapping[str, str | Non
     topic = (changes.get(DEAD_LETTER_TOPIC) or "").strip()
     if topic.lower() not in {"", "none", AUTOMATIC}:
         access.require(Operation.WRITE, ResourceType.TOPIC, topic)
+
+
+async def take_for(broker: BrokerCore, session: Session, group: str, request: TakeRequest) -> list[Taken]:
+    """Take jobs for a client that had the rights when it asked, unless it has lost them while it waited.
+
+    Raises: NotAuthorized, and as `Queues.take`.
+    """
+    taken = await broker.queues.take(group, request)
+    try:
+        require_work(session.access, group, request.topics)
+    except NotAuthorized:
+        await give_back(broker, group, taken)
+        raise
+    return taken
+
+
+async def give_back(broker: BrokerCore, group: str, taken: Sequence[Taken]) -> None:
+    """Make jobs ready again that never reached their worker. If that fails, they come back when their locks expire."""
+    if acks := [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]:
+        with suppress(LogMQError):
+            await broker.queues.acknowledge(group, "", acks)
+
+
+def ack_of(topic: str, receipt: Receipt, outcome: Outcome, duration_ms: int | None = None, reason: str = "") -> Ack:
+    """The acknowledgement of the job that a receipt names."""
+    return Ack(topic, receipt.partition, [receipt.offset], outcome, receipt.token, duration_ms, reason)

@@ -343,5 +343,6 @@ def test_every_change_is_audited() -> None:
     kinds = {each.name for each in API_ROUTES}
     reading = {kind for kind in kinds if kind.startswith("GET ")}
     producing = {each.name for each in API_ROUTES if each.quota == "produce"}
+    working = {each.name for each in API_ROUTES if each.subject == "Workers"}
     audited = {each.name for each in API_ROUTES if each.action}
-    assert kinds - reading - audited <= producing | {"POST /login", "POST /logout"}
+    assert kinds - reading - audited <= producing | working | {"POST /login", "POST /logout"}

@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from starlette.exceptions import HTTPException
@@ -18,6 +18,14 @@ from starlette.responses import Response
 from logmq import errors
 
 MEDIA_TYPE = "application/problem+json"
+
+
+class RefusedReceipt(msgspec.Struct, frozen=True):
+    """A job whose acknowledgement had no effect."""
+
+    receipt: str
+    code: str
+    detail: str
 
 
 class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -31,6 +39,8 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     field: str | None = None
     stored: int | None = None
     """How many records of the request were stored before the error."""
+    refused: list[RefusedReceipt] | None = None
+    """The receipts that were refused; the others of the request took effect."""
 
 
 class RequestProblem(errors.RequestError):
@@ -163,6 +173,14 @@ class Fault(errors.LogMQError):
         self.stored = stored
 
 
+class ReceiptsRefused(Fault):
+    """Some acknowledgements of a request were refused. The first one, in `field`, decides the status and the code."""
+
+    def __init__(self, field: str, refused: Sequence[tuple[str, errors.LogMQError]]) -> None:
+        super().__init__(refused[0][1], field)
+        self.refused = refused
+
+
 class Rendered(Fault):
     """An error in the format of another API, for clients written for it."""
 
@@ -182,6 +200,16 @@ _TABLE: Mapping[type[errors.LogMQError], tuple[int, str]] = {
     errors.TopicExists: (409, "TOPIC_EXISTS"),
     errors.InternalTopic: (403, "INTERNAL_TOPIC"),
     errors.GroupHasMembers: (409, "GROUP_HAS_MEMBERS"),
+    errors.GroupInUse: (409, "GROUP_IN_USE"),
+    errors.UnknownQueue: (404, "UNKNOWN_QUEUE"),
+    errors.TooManyQueues: (409, "TOO_MANY_QUEUES"),
+    errors.InvalidJobHeader: (400, "INVALID_JOB_HEADER"),
+    errors.InvalidJobId: (400, "INVALID_JOB_ID"),
+    errors.InvalidJobRequest: (400, "INVALID_JOB_REQUEST"),
+    errors.UnknownJob: (404, "UNKNOWN_JOB"),
+    errors.LockLost: (409, "LOCK_LOST"),
+    errors.JobFinished: (409, "JOB_FINISHED"),
+    errors.WrongJobState: (409, "WRONG_JOB_STATE"),
     errors.MessageTooLarge: (413, "MESSAGE_TOO_LARGE"),
     errors.InvalidTimestamp: (400, "INVALID_TIMESTAMP"),
     errors.KeyMissing: (400, "KEY_MISSING"),
@@ -225,6 +253,8 @@ _FIELDS: Mapping[type[errors.LogMQError], str] = {
     errors.InternalTopic: "topic",
     errors.InvalidGroupName: "group",
     errors.UnknownGroup: "group",
+    errors.GroupInUse: "group",
+    errors.InvalidJobHeader: "headers",
     errors.InvalidPartitionCount: "partitions",
     errors.UnknownPartition: "partition",
     errors.OffsetOutOfRange: "offset",
@@ -243,6 +273,10 @@ def field_of(error: errors.LogMQError) -> str | None:
 
 def problem_of(error: errors.LogMQError, field: str | None = None) -> Problem:
     """The problem document for an error; `field` overrides the one that the error itself names."""
+    if isinstance(error, ReceiptsRefused):
+        problems = [(receipt, problem_of(cause)) for receipt, cause in error.refused]
+        refused = [RefusedReceipt(receipt, problem.code, problem.detail) for receipt, problem in problems]
+        return msgspec.structs.replace(problems[0][1], field=error.field, refused=refused)
     if isinstance(error, Fault):
         return msgspec.structs.replace(problem_of(error.cause, field or error.field), stored=error.stored)
     if isinstance(error, RequestProblem):

@@ -9,14 +9,17 @@ from starlette.routing import BaseRoute, WebSocketRoute
 from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.handlers import (
     acls,
+    backup,
     broker,
     cluster,
     conversions,
     copies,
     durable_streams,
+    group_settings,
     groups,
     keys,
     logins,
+    queues,
     quotas,
     records,
     rest_proxy,
@@ -25,6 +28,7 @@ from logmq.protocols.http.handlers import (
     topics,
     transactions,
     users,
+    workers,
 )
 from logmq.protocols.http.handlers.console import console_routes
 from logmq.protocols.http.handlers.documents import document_routes
@@ -32,11 +36,14 @@ from logmq.protocols.http.records.stored_records import RecordAnswer
 from logmq.protocols.http.requests.bodies import EVENTS
 from logmq.protocols.http.rest_proxy import v2, v3
 from logmq.protocols.rights import needs
+from logmq.storage.statistics import BackupStatistics
 
 ANY_TYPE = "*/*"
 DURABLE_STREAM = "/streams/{topic}"
 _DURABLE_STREAM_OF_TOOLS = "/v1/stream/{topic}"
 """The path of streams, and the one at which the protocol's own tools look for them."""
+_QUEUE = "/groups/{group}/queues/{topic}"
+_WORK = needs("read group", "read topic")
 
 API_ROUTES: Sequence[ApiRoute] = (
     # A request is matched against the routes in order, so calls made thousands of times a second come first.
@@ -48,6 +55,17 @@ API_ROUTES: Sequence[ApiRoute] = (
         records.ReadQuery, rights=needs("read topic"),
         answer=records.RecordsAnswer, answer_types=("application/json", records.NDJSON, records.BYTES),
         problems=(404, 406, 416), statuses=(204,), quota="fetch"),
+    ApiRoute("POST", f"{_QUEUE}/take", workers.take_jobs, "Take jobs, or wait for them", "Workers", workers.TakeQuery,
+        rights=_WORK, body_types=(), answer=workers.TakenJobs, answer_types=("application/json", records.BYTES),
+        problems=(403, 404, 406, 409), statuses=(204,), quota="fetch"),
+    ApiRoute("POST", f"{_QUEUE}/done", workers.finish_jobs, "Finish jobs", "Workers",
+        rights=_WORK, body=workers.Receipts, status=204, problems=(404, 409)),
+    ApiRoute("POST", f"{_QUEUE}/retry", workers.retry_jobs, "Report failed jobs, which run again", "Workers",
+        rights=_WORK, body=workers.Retry, status=204, problems=(404, 409)),
+    ApiRoute("POST", f"{_QUEUE}/reject", workers.reject_jobs, "Move jobs to the dead letters", "Workers",
+        rights=_WORK, body=workers.Rejection, status=204, problems=(404, 409)),
+    ApiRoute("POST", f"{_QUEUE}/extend", workers.extend_locks, "Extend the locks of jobs", "Workers",
+        rights=_WORK, body=workers.Extension, status=204, problems=(404, 409)),
     ApiRoute("GET", "/broker", broker.describe_broker, "Describe the broker", "Broker",
         rights=needs(remark="none; its directory is shown with describe cluster"), answer=broker.BrokerAnswer),
     ApiRoute("GET", "/broker/settings", broker.list_settings, "List the settings", "Broker",
@@ -56,6 +74,10 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("describe cluster"), answer=broker.StatisticsAnswer),
     ApiRoute("GET", "/cluster", cluster.describe_cluster, "Describe the cluster", "Broker",
         rights=needs("describe cluster"), answer=cluster.ClusterAnswer, problems=(404, 503)),
+    ApiRoute("GET", "/backup", backup.describe_backup, "Show the state of the continuous backup", "Broker",
+        rights=needs("describe cluster"), answer=BackupStatistics, problems=(404,)),
+    ApiRoute("POST", "/backup/copies", backup.copy_broker, "Download a one-off backup", "Broker", backup.CopyQuery,
+        rights=needs("alter cluster"), action="backup.copy", answer_types=(backup.OBJECTS,)),
     ApiRoute("GET", "/healthz", broker.show_health, "Liveness check", "Broker", rights=needs(),
         answer=broker.StatusAnswer, statuses=(503,)),
     ApiRoute("GET", "/readyz", broker.show_readiness, "Readiness check", "Broker", rights=needs(),
@@ -120,6 +142,30 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute("POST", "/groups/{group}/reset", groups.reset_offsets, "Reset a group's offsets in a topic", "Groups",
         rights=needs("read group", remark="read topic"), action="offsets.set",
         body=groups.Reset, answer=groups.ResetAnswer, problems=(404, 409)),
+    ApiRoute("GET", "/groups/{group}/settings", group_settings.show_settings, "List a group's settings", "Groups",
+        rights=needs("describe_configs group"), answer=group_settings.GroupSettingsAnswer),
+    ApiRoute("PATCH", "/groups/{group}/settings", group_settings.alter_settings, "Change a group's settings", "Groups",
+        rights=needs("alter_configs group", remark="write topic to name it as the dead-letter topic"),
+        action="group.alter", body=group_settings.GroupSettingsChange, answer=group_settings.GroupSettingsAnswer,
+        problems=(403,)),
+    ApiRoute("GET", "/queues", queues.list_queues, "List queues", "Queues", queues.QueuesQuery,
+        rights=needs(remark="lists only those with describe group and describe topic"), answer=queues.QueuePage),
+    ApiRoute("GET", "/groups/{group}/queues", queues.list_queues_of_group, "Describe the queues of a group", "Queues",
+        rights=needs("describe group", remark="shows only topics with describe"),
+        answer=queues.QueuesAnswer, problems=(404,)),
+    ApiRoute("GET", _QUEUE, queues.describe_queue, "Describe a queue: counts and workers", "Queues",
+        rights=needs("describe group", "describe topic"), answer=queues.QueueAnswer, problems=(404,)),
+    ApiRoute("PUT", _QUEUE, queues.open_queue, "Create a queue", "Queues",
+        rights=_WORK, action="queue.create", body_types=(), answer=queues.QueueAnswer, problems=(403, 404, 409)),
+    ApiRoute("DELETE", _QUEUE, queues.delete_queue, "Delete a queue without workers", "Queues",
+        rights=needs("delete group", "read topic"), action="queue.delete", status=204, problems=(404, 409)),
+    ApiRoute("GET", f"{_QUEUE}/jobs", queues.list_jobs, "List the jobs in a state", "Queues", queues.JobsQuery,
+        rights=needs("describe group", "read topic"), answer=queues.JobPage, problems=(404,), quota="fetch"),
+    ApiRoute("POST", f"{_QUEUE}/jobs/retry", queues.retry_jobs, "Run delayed or dead jobs now", "Queues",
+        rights=_WORK, action="jobs.retry", body=queues.JobsToRetry, answer=queues.JobCount, problems=(404, 409)),
+    ApiRoute("POST", f"{_QUEUE}/jobs/cancel", queues.cancel_jobs, "Cancel jobs that are not running", "Queues",
+        rights=_WORK, action="jobs.cancel", body=queues.JobsToCancel, answer=queues.JobCount,
+        problems=(403, 404, 409)),
     ApiRoute("GET", "/acls", acls.list_rules, "List access rules", "Access", acls.RulesQuery,
         rights=needs("describe cluster"), answer=acls.RulesAnswer),
     ApiRoute("POST", "/acls", acls.add_rules, "Add access rules", "Access",

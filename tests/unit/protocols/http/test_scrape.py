@@ -62,7 +62,7 @@ async def test_both_formats_say_the_same(http: HttpStage, accept: str) -> None:
         parsed = found.pop(name.removesuffix("_total"))
         assert (parsed.type, parsed.documentation) == (family.kind, family.help)
         assert {tuple(sorted(set(each.labels) - {"le"})) for each in parsed.samples} <= {tuple(sorted(family.labels))}
-        assert parsed.samples
+        assert parsed.samples or name.startswith("logmq_backup_")  # this broker has no backup
     assert all(name.startswith(("process_", "python_")) for name in found)
 
 

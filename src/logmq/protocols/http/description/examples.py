@@ -77,6 +77,22 @@ _GROUP = {
     "coordinator": "127.0.0.1:8080", "members": [], "offsets": [_OFFSET], **_LAG, "open_transactions": [],
     "damage": None, "operations": ["describe", "read"],
 }  # fmt: skip
+_QUEUE = "/groups/{group}/queues/{topic}"
+_QUEUE_LINE = {
+    "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "running": 1, "dead": 0,
+    "oldest_ready_ms": 1767225600000, "next_due_ms": None, "dead_letter_topic": "dlq.orders.billing", "worker_count": 1,
+    "problems": [],
+}  # fmt: skip
+_JOB = {
+    "id": "0-0", "state": "dead", "attempts": 10, "time_ms": 1767225600000, "error": "card declined", "worker": None,
+    "lock_expires_ms": None, "record": _RECORD,
+}  # fmt: skip
+_RECEIPT = "0-0-5f3a9c01d2"
+_TAKEN = {"id": "0-0", "receipt": _RECEIPT, "attempt": 1, "attempts_max": 10, "lock_ms": 30000, "record": _RECORD}
+_GROUP_SETTING = {
+    "name": "share.delivery.count.limit", "value": "3", "default": "10", "source": "group",
+    "meaning": "How many attempts a job gets before it becomes a dead letter.", "allowed": "a number from 1 to 10000",
+}  # fmt: skip
 _RULE = {
     "permission": "allow", "principal": "User:alice", "operation": "read", "resource_type": "topic",
     "resource_name": "orders", "pattern_type": "literal", "host": "*",
@@ -175,6 +191,18 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
         body={"topic": "orders", "to": "earliest", "dry_run": True},
         answer={"offsets": [{"topic": "orders", "partition": 0, "from": 1, "to": 0}]},
     ),
+    ("PATCH", "/groups/{group}/settings"): Example(
+        body={"settings": {"share.delivery.count.limit": 3}}, answer={"group": "billing", "settings": [_GROUP_SETTING]}
+    ),
+    ("GET", "/queues"): Example(answer={"queues": [_QUEUE_LINE], "total": 1, "next": None}),
+    ("GET", f"{_QUEUE}/jobs"): Example(query="state=dead&values=json", answer={"jobs": [_JOB], "next": None}),
+    ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["dead"]}, answer={"count": 1}),
+    ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
+    ("POST", f"{_QUEUE}/take"): Example(query="timeout_ms=30000&values=json", answer={"jobs": [_TAKEN]}),
+    ("POST", f"{_QUEUE}/done"): Example(body={"receipt": _RECEIPT}),
+    ("POST", f"{_QUEUE}/retry"): Example(body={"receipt": _RECEIPT, "delay_ms": 60000, "reason": "timeout"}),
+    ("POST", f"{_QUEUE}/reject"): Example(body={"receipt": _RECEIPT, "reason": "card declined"}),
+    ("POST", f"{_QUEUE}/extend"): Example(body={"receipt": _RECEIPT, "lock_ms": 300000}),
     ("GET", "/acls"): Example(query="principal=User:alice", answer={"enforced": True, "rules": [_RULE]}),
     ("POST", "/acls"): Example(body={"rules": [_RULE]}, answer={"enforced": True, "rules": [_RULE]}),
     ("DELETE", "/acls"): Example(

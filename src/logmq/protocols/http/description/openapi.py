@@ -31,6 +31,8 @@ _SUBJECTS = {
     "Records": "Produce, read, long-poll and search records.",
     "Live": "Receive new records as Server-Sent Events or over a WebSocket.",
     "Groups": "Consumer groups, their members, committed offsets and lag.",
+    "Queues": "Work queues: their counts and workers, and listing, retrying and cancelling jobs.",
+    "Workers": "Take jobs from a queue and acknowledge them.",
     "Access": "Users, tokens, access rules (ACLs) and quotas. Rules apply only if authentication is required.",
     "Broker": "Version, settings, statistics, metrics and health checks.",
     "Durable Streams": "The Durable Streams protocol: streams that are topics.",
@@ -105,7 +107,7 @@ def _call(route: ApiRoute, parameters: Sequence[Node], schemas: JsonSchemas) -> 
         call["x-example-query"] = example.query
     if route.path in OPEN_PATHS:
         call["security"] = [{}]
-    if route.body is not None or (route.method in {"POST", "PUT"} and route.subject != "Access"):
+    if route.body is not None or (route.method in {"POST", "PUT"} and route.body_types and route.subject != "Access"):
         call["requestBody"] = _body(route, schemas)
     return call
 

@@ -18,6 +18,7 @@ from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.metrics.scrape import scrape
 from logmq.protocols.http.requests.bodies import answer_json
 from logmq.security.access import NOTHING, Operation, ResourceType
+from logmq.storage.statistics import BackupStatistics
 from logmq.version import __version__
 
 _LOGIN = re.compile("//.*@")
@@ -79,6 +80,7 @@ class BrokerAnswer(msgspec.Struct, frozen=True):
     disk: Disk
     recovery: Recovery
     cluster: InCluster | None
+    backup: BackupStatistics | None
 
 
 class SettingLine(msgspec.Struct, frozen=True):
@@ -171,6 +173,7 @@ async def describe_broker(request: Request) -> Response:
                 found.repaired_indexes,
             ),
             cluster=None if held.cluster is None else InCluster(held.cluster.lanes_led),
+            backup=held.backup if access.may(Operation.DESCRIBE, ResourceType.CLUSTER) else None,
         )
     )
 

@@ -31,11 +31,15 @@ from logmq.protocols.http.problems import InvalidInput, NoRecord, UnsupportedMed
 from logmq.protocols.http.records.lines import produce_lines
 from logmq.protocols.http.records.new_records import (
     NO_TEXT,
+    DedupId,
+    DelayTime,
+    DueTime,
     FieldNames,
     NewRecord,
     advise,
     contents_of,
     is_like_records,
+    job_headers,
     nth_record,
     only_record,
 )
@@ -75,7 +79,7 @@ Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="the n
 
 
 class ProduceQuery(Query, frozen=True):
-    """The partition for the records; key and time are for a body that is itself the value."""
+    """The partition for the records; the other parameters are for a body that is itself the value."""
 
     partition: Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="default for the records")] | None = None
     key: Annotated[str, Meta(description="the record's key, if the body is a raw value")] | None = None
@@ -83,6 +87,9 @@ class ProduceQuery(Query, frozen=True):
         Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, description="the timestamp, if the body is a raw value")]
         | None
     ) = None
+    delay_ms: DelayTime | None = None
+    due_ms: DueTime | None = None
+    dedup_id: DedupId | None = None
 
 
 class NewRecords(NewRecord, frozen=True, forbid_unknown_fields=True):
@@ -153,7 +160,7 @@ async def produce_records(request: Request) -> Response:
         )
     if kind != JSON and kind not in _LINES:
         return await _produce_value(request, query, kind)
-    for name in ("key", "timestamp_ms"):
+    for name in ("key", "timestamp_ms", "delay_ms", "due_ms", "dedup_id"):
         if getattr(query, name) is not None:
             raise InvalidInput("with a JSON body, set this in the record instead of in the URL", name)
     if kind in _LINES:
@@ -190,7 +197,8 @@ def _contents_in(body: bytes) -> tuple[list[Content], FieldNames]:
 
 def _has_fields(given: NewRecord) -> bool:
     others = (given.headers, given.partition, given.timestamp_ms, given.base64)
-    return given.value is not NO_TEXT or given.key is not NO_TEXT or others != (None,) * 4
+    job_fields = (given.delay_ms, given.due_ms, given.dedup_id)
+    return given.value is not NO_TEXT or given.key is not NO_TEXT or others + job_fields != (None,) * 7
 
 
 async def _produce_value(request: Request, query: ProduceQuery, kind: str) -> Response:
@@ -200,10 +208,11 @@ async def _produce_value(request: Request, query: ProduceQuery, kind: str) -> Re
     topic = await topic_for(context, session, request.path_params["topic"])
     is_declared = kind not in {"", _FORM}
     kept = is_declared and topic.format is Format.BATCH
+    headers = (("content-type", request.headers["content-type"].encode("latin-1")),) if kept else ()
     content = Content(
         body,
         None if query.key is None else query.key.encode(),
-        (("content-type", request.headers["content-type"].encode("latin-1")),) if kept else (),
+        (*headers, *job_headers(query.delay_ms, query.due_ms, query.dedup_id)),
         timestamp_ms=query.timestamp_ms,
     )
     placed = await produce_contents(

@@ -33,7 +33,7 @@ class BrokerCollector:
         """All families."""
         parts = (
             *(self._about, self._connections, self._tls, self._logins, self._requests, self._security),
-            *(self._storage, self._cluster, self._recovery),
+            *(self._storage, self._backup, self._cluster, self._recovery),
         )
         return chain.from_iterable(part() for part in parts)
 
@@ -114,6 +114,15 @@ class BrokerCollector:
         yield _gauge("logmq_open_files", held.open_file_count)
         yield _gauge("logmq_disk_free_bytes", held.disk_free_size)
         yield _gauge("logmq_disk_bytes", held.disk_size)
+
+    def _backup(self) -> Iterator[Metric]:
+        backup = self._broker.store.store_statistics().backup
+        found = [] if backup is None else [backup]
+        yield _gauges("logmq_backup_lag_seconds", [((), one.lag_s) for one in found])
+        yield _gauges("logmq_backup_failing", [((), int(one.error is not None)) for one in found])
+        yield _counters("logmq_backup_uploaded_bytes_total", [((), one.uploaded_bytes) for one in found])
+        yield _counters("logmq_backup_requests_total", [((), one.requests) for one in found])
+        yield _counters("logmq_backup_failed_requests_total", [((), one.failed_requests) for one in found])
 
     def _cluster(self) -> Iterator[Metric]:
         cluster = self._broker.store.store_statistics().cluster or _NO_CLUSTER

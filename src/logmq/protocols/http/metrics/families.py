@@ -93,6 +93,12 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_open_files": Family("gauge", "Log and index files that are open"),
     "logmq_disk_free_bytes": Family("gauge", "Bytes that can still be written to the data directory's file system"),
     "logmq_disk_bytes": Family("gauge", "Size of the data directory's file system"),
+    # The continuous backup
+    "logmq_backup_lag_seconds": Family("gauge", "How far the backup is behind; 0 if it has everything"),
+    "logmq_backup_failing": Family("gauge", "1 if the last attempt to write to the backup failed or was refused"),
+    "logmq_backup_uploaded_bytes_total": Family("counter", "Bytes written to the backup, including merged objects"),
+    "logmq_backup_requests_total": Family("counter", "Requests to the backup's object store"),
+    "logmq_backup_failed_requests_total": Family("counter", "Requests to the backup's object store that failed"),
     # A broker of a cluster
     "logmq_cluster_lanes_led": Family("gauge", "Lanes that this broker leads, of 64"),
     "logmq_cluster_lanes_begun_total": Family("counter", "Lanes that this broker took over"),

@@ -20,8 +20,10 @@ import msgspec
 from msgspec import Meta, Raw
 
 from logmq.broker.producing.contents import Content, Headers
-from logmq.limits import HTTP_TIMESTAMP_MAX_MS, PARTITION_COUNT_MAX
+from logmq.errors import InvalidJobHeader
+from logmq.limits import HTTP_TIMESTAMP_MAX_MS, JOB_DELAY_MAX_MS, PARTITION_COUNT_MAX
 from logmq.protocols.http.problems import InvalidInput
+from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, with_due_time
 
 FieldNames: TypeAlias = Callable[[int], str]
 """Returns the prefix of a record's field names in problems, by the record's number."""
@@ -33,6 +35,10 @@ _Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX)]
 _FloatPartition = Annotated[float, Meta(ge=0, lt=PARTITION_COUNT_MAX, multiple_of=1)]
 _Timestamp = Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS)]
 _FloatTimestamp = Annotated[float, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, multiple_of=1)]
+
+DelayTime = Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="queues hand the record out after this time")]
+DueTime = Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, description="queues hand the record out at this time")]
+DedupId = Annotated[str, Meta(min_length=1, description="queues skip the record if they have recently seen this id")]
 
 
 class Base64(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,6 +65,9 @@ class NewRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     partition: _Partition | _FloatPartition | None = None
     timestamp_ms: _Timestamp | _FloatTimestamp | None = None
     base64: Annotated[bytes, Meta(description="the value as bytes, in place of `value`")] | None = None
+    delay_ms: DelayTime | None = None
+    due_ms: DueTime | None = None
+    dedup_id: DedupId | None = None
     offset: Annotated[float, Meta(description="ignored, so that exported records can be sent again")] | None = None
     size_bytes: Annotated[float, Meta(description="ignored, like `offset`")] | None = None
     decoded: Annotated[Raw, Meta(description="ignored, like `offset`")] = NO_TEXT
@@ -107,11 +116,14 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
     try:
         for record in records:
             key, headers, partition, timestamp_ms = record.key, record.headers, record.partition, record.timestamp_ms
+            pairs = _headers_of(headers) if headers else ()
+            if record.delay_ms is not None or record.due_ms is not None or record.dedup_id is not None:
+                pairs += job_headers(record.delay_ms, record.due_ms, record.dedup_id)
             contents.append(
                 Content(
                     _bytes_of(record.value, "value") if record.base64 is None else _only_base64(record),
                     None if key is NO_TEXT else _bytes_of(key, "key"),
-                    _headers_of(headers) if headers else (),
+                    pairs,
                     None if partition is None else int(partition),
                     None if timestamp_ms is None else int(timestamp_ms),
                 )
@@ -119,6 +131,23 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
     except InvalidInput as error:
         raise InvalidInput(str(error), f"{names(len(contents))}{error.field}") from None
     return contents
+
+
+def job_headers(delay_ms: int | None, due_ms: int | None, dedup_id: str | None) -> Headers:
+    """The headers that these fields of a record stand for. Raises: InvalidInput."""
+    headers: Headers = ()
+    for field, name, text in (
+        ("delay_ms", DELAY, None if delay_ms is None else f"{delay_ms}ms"),
+        ("due_ms", DUE, None if due_ms is None else str(due_ms)),
+        ("dedup_id", DEDUP_ID, dedup_id),
+    ):
+        if text is not None:
+            headers += ((name, text.encode()),)
+            try:
+                with_due_time(headers, 0)
+            except InvalidJobHeader as error:
+                raise InvalidInput(str(error), field) from None
+    return headers
 
 
 def _bytes_of(given: Raw, field: str) -> bytes | None:
@@ -164,7 +193,7 @@ def _header_value(value: str | Base64 | None) -> bytes | None:
     return None if value is None else value.base64
 
 
-_NAMES = ("value", "key", "headers", "partition", "timestamp_ms")
+_NAMES = ("value", "key", "headers", "partition", "timestamp_ms", "delay_ms", "due_ms", "dedup_id")
 _UNKNOWN_FIELD = "Object contains unknown field"
 _NO_OBJECT = "Expected `object`"
 _PLACE = re.compile(r"(records\[\d+\]\.?)?([^.\[]*)")

@@ -1,0 +1,86 @@
+"""The settings of a group, which it can have before it exists."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.groups.settings import GROUP_SETTINGS, kind_of
+from logmq.config import SETTINGS
+from logmq.config.groups import QUEUE_SETTINGS
+from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.handlers.topics import setting_text
+from logmq.protocols.http.requests.bodies import answer_json, json_of
+from logmq.protocols.jobs import require_settings
+
+
+class GroupSettingAnswer(msgspec.Struct, frozen=True):
+    """A setting of a group; `source` says whether the group has its own value."""
+
+    name: str
+    value: str
+    default: str
+    source: Literal["group", "default"]
+    meaning: str
+    allowed: str
+
+
+class GroupSettingsAnswer(msgspec.Struct, frozen=True):
+    """All settings of a group. Those that begin with `consumer.` are for groups that read logs, the rest for queues."""
+
+    group: str
+    settings: list[GroupSettingAnswer]
+
+
+class GroupSettingsChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Settings to change; null resets a setting."""
+
+    settings: dict[str, str | int | float | bool | None]
+
+
+async def show_settings(request: Request) -> Response:
+    """List the settings of a group with their values, defaults and meanings."""
+    context, group = context_of(request), check_group_name(request.path_params["group"])
+    await _refresh(context)
+    return answer_json(_answer(context, group))
+
+
+async def alter_settings(request: Request) -> Response:
+    """Change settings of a group, all or none. They apply at once, also to jobs that are already waiting."""
+    body, context, group = await json_of(request, _CHANGE), context_of(request), request.path_params["group"]
+    changes = {name: None if value is None else setting_text(value) for name, value in body.settings.items()}
+    require_settings(access_of(request), group, changes)
+    await _refresh(context)
+    await context.broker.groups.settings.alter(group, changes)
+    return answer_json(_answer(context, group))
+
+
+async def _refresh(context: HttpContext) -> None:
+    """Learn of changes that another broker may have made a moment ago."""
+    if not context.broker.alone:
+        await context.broker.refresh_topics()
+        await context.broker.groups.settings.reload()
+
+
+def _answer(context: HttpContext, group: str) -> GroupSettingsAnswer:
+    own, registry = context.broker.groups.settings.own(group), context.broker.queue_registry
+    has_kafka_defaults = bool(registry.of_group(group)) and registry.is_kafka_only(group)
+    rows: list[tuple[str, Any, str]] = [
+        (row.name, row.kafka_default if has_kafka_defaults else row.default, row.meaning)
+        for row in QUEUE_SETTINGS.values()
+    ]
+    rows += [(name, getattr(context.config, field), SETTINGS[field].meaning) for name, field in GROUP_SETTINGS.items()]
+    answers = []
+    for name, default, meaning in rows:
+        kind = kind_of(name)
+        values = kind.show(own.get(name, default)), kind.show(default)
+        answers.append(GroupSettingAnswer(name, *values, "group" if name in own else "default", meaning, kind.allowed))
+    return GroupSettingsAnswer(group, answers)
+
+
+_CHANGE = msgspec.json.Decoder(GroupSettingsChange)

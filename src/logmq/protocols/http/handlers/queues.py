@@ -1,0 +1,297 @@
+"""Queues: their counts and workers, the jobs in each state, and retrying and cancelling jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.broker.queues.jobs import JobId, JobReport, JobState, QueueReport
+from logmq.errors import InvalidJobId, UnknownQueue
+from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
+from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.calls.auditing import about
+from logmq.protocols.http.context import context_of
+from logmq.protocols.http.problems import Fault, InvalidInput
+from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
+from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+
+_AUDITED_IDS_MAX = 10
+
+
+class QueuesQuery(Query, frozen=True):
+    """Which queues to list."""
+
+    search: Annotated[str, Meta(description="a case-insensitive substring of the group's name")] = ""
+    topic: Annotated[str | None, Meta(description="only the queues of this topic")] = None
+    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
+    limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="queues in one page")] = HTTP_PAGE_GROUPS_MAX
+
+
+class QueueLine(msgspec.Struct, frozen=True):
+    """A queue in a list, with the number of its jobs in each state.
+
+    `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
+    since which the oldest ready job has been waiting. `problems` are for an operator to look into.
+    """
+
+    group: str
+    topic: str
+    ready: int
+    delayed: int
+    running: int
+    dead: int
+    oldest_ready_ms: int | None
+    next_due_ms: int | None
+    dead_letter_topic: str | None
+    worker_count: int
+    problems: list[str]
+
+
+class QueuePage(msgspec.Struct, frozen=True):
+    """Queues by group and topic; `total` counts all matches, `next` is the next page's `after`."""
+
+    queues: list[QueueLine]
+    total: int
+    next: str | None
+
+
+class QueuePartition(msgspec.Struct, frozen=True):
+    """All jobs before `start_offset` are finished; `unfinished` counts those that are ready, delayed or running."""
+
+    partition: int
+    start_offset: int
+    unfinished: int
+
+
+class WorkerAnswer(msgspec.Struct, frozen=True):
+    """A worker that holds jobs or waits for one. `since_ms` is when it took the oldest of its running jobs."""
+
+    name: str
+    running: int
+    since_ms: int | None
+
+
+class CountersAnswer(msgspec.Struct, frozen=True):
+    """What has happened to the jobs of a queue since a broker last loaded it."""
+
+    taken: int
+    done: int
+    retried: int
+    expired: int
+    dead: int
+    cancelled: int
+    duplicates: int
+    lost: int
+
+
+class QueueAnswer(QueueLine, frozen=True):
+    """A queue, as in a list, with its partitions, workers and counters."""
+
+    partitions: list[QueuePartition]
+    workers: list[WorkerAnswer]
+    counters: CountersAnswer
+
+
+class QueuesAnswer(msgspec.Struct, frozen=True):
+    """The queues of a group, by topic."""
+
+    queues: list[QueueAnswer]
+
+
+class JobsQuery(DecodingQuery, frozen=True):
+    """Which jobs to list."""
+
+    state: JobState
+    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
+    limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+
+
+class JobAnswer(msgspec.Struct, frozen=True):
+    """An unfinished job. `attempts` includes a running one, and `error` says why the last one failed.
+
+    `time_ms` is when the job became ready, is due, started or died, depending on its state. `record` is null if its
+    message can no longer be read.
+    """
+
+    id: str
+    state: JobState
+    attempts: int
+    time_ms: int | None
+    error: str | None
+    worker: str | None
+    lock_expires_ms: int | None
+    record: RecordAnswer | None
+
+
+class JobPage(msgspec.Struct, frozen=True):
+    """Jobs by partition and offset; `next` is the next page's `after`."""
+
+    jobs: list[JobAnswer]
+    next: str | None
+
+
+JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
+
+
+class JobsToRetry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Either the `ids` of some jobs, or `states` for all jobs in them."""
+
+    ids: JobIds | None = None
+    states: Annotated[list[Literal["delayed", "dead"]], Meta(min_length=1)] | None = None
+
+
+class JobsToCancel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Either the `ids` of some jobs, or `states` for all jobs in them."""
+
+    ids: JobIds | None = None
+    states: Annotated[list[Literal["ready", "delayed", "dead"]], Meta(min_length=1)] | None = None
+
+
+class JobCount(msgspec.Struct, frozen=True):
+    """The number of jobs that were changed."""
+
+    count: int
+
+
+def queue_of(request: Request) -> tuple[str, str]:
+    """The group and the topic in the request's path."""
+    return request.path_params["group"], request.path_params["topic"]
+
+
+# -- queues ------------------------------------------------------------------------------------------------------------
+
+
+async def list_queues(request: Request) -> Response:
+    """List one page of the queues of all groups."""
+    query, broker, access = query_of(request, QueuesQuery), context_of(request).broker, access_of(request)
+    reports = [] if broker.alone and not len(broker.queue_registry) else await broker.queues.all_reports()
+    visible = access.visible_of(access.visible_groups(reports, lambda one: one.group), lambda one: one.topic)
+    needle = query.search.lower()
+    found = [one for one in visible if needle in one.group.lower() and query.topic in {None, one.topic}]
+    group, _, topic = query.after.rpartition("/")
+    rest = [one for one in found if (one.group, one.topic) > (group, topic)]
+    page = rest[: query.limit]
+    following = f"{page[-1].group}/{page[-1].topic}" if len(page) < len(rest) else None
+    return answer_json(QueuePage([QueueLine(**_line_fields(one)) for one in page], len(found), following))
+
+
+async def list_queues_of_group(request: Request) -> Response:
+    """Describe the queues of a group, which has one for each topic that it works on."""
+    broker, group = context_of(request).broker, request.path_params["group"]
+    reports = await broker.queues.reports(group)
+    if not reports:
+        await broker.group_admin.report(group)  # raises UnknownGroup, unless it is a group of another type
+    return answer_json(QueuesAnswer(list(map(_answer, access_of(request).visible_of(reports, lambda one: one.topic)))))
+
+
+async def describe_queue(request: Request) -> Response:
+    """Describe a queue with its counts, partitions and workers."""
+    broker, (group, topic) = context_of(request).broker, queue_of(request)
+    broker.topics.get(topic)
+    for report in await broker.queues.reports(group):
+        if report.topic == topic:
+            return answer_json(_answer(report))
+    raise UnknownQueue(group, topic)
+
+
+async def open_queue(request: Request) -> Response:
+    """Create a queue ahead of its first worker, unless it exists. From then on, retention keeps its jobs."""
+    await context_of(request).broker.queues.open(*queue_of(request))
+    return await describe_queue(request)
+
+
+async def delete_queue(request: Request) -> Response:
+    """Delete a queue that has no running jobs or waiting workers. Its topic and its dead letters stay."""
+    await context_of(request).broker.queues.delete(*queue_of(request))
+    return Response(status_code=204)
+
+
+def _line_fields(report: QueueReport) -> dict[str, Any]:
+    fields = {name: getattr(report, name) for name in QueueLine.__struct_fields__ if name != "worker_count"}
+    return {**fields, "worker_count": len(report.workers)}
+
+
+def _answer(report: QueueReport) -> QueueAnswer:
+    return QueueAnswer(
+        **_line_fields(report),
+        partitions=[QueuePartition(one.partition, one.start_offset, one.unfinished) for one in report.partitions],
+        workers=[WorkerAnswer(one.name, one.running, one.since_ms) for one in report.workers],
+        counters=CountersAnswer(*[getattr(report.counters, name) for name in CountersAnswer.__struct_fields__]),
+    )
+
+
+# -- jobs --------------------------------------------------------------------------------------------------------------
+
+
+async def list_jobs(request: Request) -> Response:
+    """List one page of the jobs in a state, with their messages."""
+    query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
+    view = query.view(query.values)
+    after = _job_id(query.after, "after") if query.after else None
+    jobs = await queues.jobs(*queue, query.state, after, query.limit)
+    has_more = bool(jobs and await queues.jobs(*queue, query.state, jobs[-1].id, 1))
+    answers = [await _job_answer(request, job, view) for job in jobs]
+    return answer_json(JobPage(answers, answers[-1].id if has_more else None))
+
+
+async def _job_answer(request: Request, job: JobReport, view: RecordView) -> JobAnswer:
+    context, record = context_of(request), None
+    if job.record is not None:
+        topic = context.broker.topics.get(request.path_params["topic"])
+        (record,) = await answers_of(context, topic, job.id.partition, [job.record], view)
+    return JobAnswer(
+        str(job.id),
+        job.state,
+        job.attempts,
+        job.time_ms,
+        job.error or None,
+        job.worker or None,
+        job.lock_expires_ms,
+        record,
+    )
+
+
+async def retry_jobs(request: Request) -> Response:
+    """Make delayed or dead jobs ready now, for this group only. A dead job starts again with its first attempt."""
+    ids, states = _chosen(request, await json_of(request, _JOBS_TO_RETRY))
+    queues, queue = context_of(request).broker.queues, queue_of(request)
+    return answer_json(JobCount(await (queues.retry(*queue, ids) if ids else queues.retry(*queue, None, states))))
+
+
+async def cancel_jobs(request: Request) -> Response:
+    """Drop jobs that are not running, for this group only. Their messages and dead letters stay in their topics."""
+    ids, states = _chosen(request, await json_of(request, _JOBS_TO_CANCEL))
+    queues, queue = context_of(request).broker.queues, queue_of(request)
+    return answer_json(JobCount(await (queues.cancel(*queue, ids) if ids else queues.cancel(*queue, None, states))))
+
+
+def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[JobState]]:
+    """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
+    if (body.ids is None) == (body.states is None):
+        raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["dead"]}')
+    ids = [_job_id(text, f"ids[{index}]") for index, text in enumerate(body.ids or ())]
+    states = sorted({JobState(name) for name in body.states or ()})
+    about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
+    return ids, states
+
+
+def _shown(ids: Sequence[JobId]) -> str:
+    rest = f" and {len(ids) - _AUDITED_IDS_MAX} more" if len(ids) > _AUDITED_IDS_MAX else ""
+    return ",".join(map(str, ids[:_AUDITED_IDS_MAX])) + rest
+
+
+def _job_id(text: str, field: str) -> JobId:
+    try:
+        return JobId.parse(text)
+    except InvalidJobId as error:
+        raise Fault(error, field) from None
+
+
+_JOBS_TO_RETRY = msgspec.json.Decoder(JobsToRetry)
+_JOBS_TO_CANCEL = msgspec.json.Decoder(JobsToCancel)

@@ -1,0 +1,209 @@
+"""The calls of a worker: take jobs, with a long poll, and say what became of them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
+from logmq.errors import InvalidJobId
+from logmq.limits import (
+    HTTP_READ_TIME_MAX_MS,
+    JOB_DELAY_MAX_MS,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOBS_TAKEN_MAX,
+    JOBS_TAKEN_SIZE,
+    MIB,
+    WORKER_NAME_SIZE_MAX,
+)
+from logmq.protocols.http.access.sessions import session_of
+from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.handlers.queues import queue_of
+from logmq.protocols.http.handlers.records import BYTES
+from logmq.protocols.http.problems import Fault, InvalidInput, ReceiptsRefused
+from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
+from logmq.protocols.http.requests.bodies import JSON, answer_json, body_of, json_of, query_of
+from logmq.protocols.http.requests.long_poll import wait_for_client
+from logmq.protocols.http.requests.negotiation import negotiate_type
+from logmq.protocols.jobs import ack_of, give_back, take_for
+
+LockTime = Annotated[int, Meta(ge=JOB_LOCK_MIN_MS, le=JOB_LOCK_MAX_MS, description="how long the lock lasts")]
+
+
+class TakeQuery(DecodingQuery, frozen=True):
+    """How many jobs to take, and for how long."""
+
+    count: Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX, description="maximum number of jobs")] = 1
+    timeout_ms: Annotated[
+        int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait for a job")
+    ] = 0
+    lock_ms: LockTime | None = None
+    worker: (
+        Annotated[str, Meta(min_length=1, max_length=WORKER_NAME_SIZE_MAX, description="shown beside its running jobs")]
+        | None
+    ) = None
+    bytes_max: Annotated[
+        int, Meta(ge=1, le=JOBS_TAKEN_SIZE, description="approximate size limit; at least one job is returned")
+    ] = MIB
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+
+
+class TakenJob(msgspec.Struct, frozen=True):
+    """A job that the worker holds for `lock_ms`. It needs the `receipt` to acknowledge it. The first attempt is 1."""
+
+    id: str
+    receipt: str
+    attempt: int
+    attempts_max: int
+    lock_ms: int
+    record: RecordAnswer
+
+
+class TakenJobs(msgspec.Struct, frozen=True):
+    """The jobs that were taken; none if the time ran out."""
+
+    jobs: list[TakenJob]
+
+
+class Receipts(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The `receipt` of one job, or the `receipts` of several."""
+
+    receipt: str | None = None
+    receipts: Annotated[list[str], Meta(max_length=JOBS_TAKEN_MAX)] | None = None
+
+
+class Rejection(Receipts, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, and what went wrong."""
+
+    reason: str = ""
+
+
+class Retry(Rejection, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, what went wrong, and when to try again."""
+
+    delay_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="instead of the group's back-off")] | None = (
+        None
+    )
+
+
+class Extension(Receipts, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, and a new lock time if it should change."""
+
+    lock_ms: LockTime | None = None
+
+
+# -- taking ------------------------------------------------------------------------------------------------------------
+
+
+async def take_jobs(request: Request) -> Response:
+    """Take jobs and lock them; with a timeout, wait for the first one. The queue is created if it is missing."""
+    query, context, (group, topic) = query_of(request, TakeQuery), context_of(request), queue_of(request)
+    kind, view = negotiate_type(request, (JSON, BYTES)), query.view(query.values)
+    if (await body_of(request)).strip() not in {b"", b"{}"}:
+        raise InvalidInput("this call has no body; put its options into the URL, as in ?count=10&timeout_ms=30000")
+    session, taken = session_of(request), list[Taken]()
+    worker, count = query.worker or session.address or "http", 1 if kind == BYTES else query.count
+    wanted = TakeRequest({topic: None}, worker, count, query.timeout_ms, query.lock_ms, query.bytes_max)
+
+    async def take() -> None:
+        taken.extend(await take_for(context.broker, session, group, wanted))
+
+    try:
+        await (wait_for_client(request, take()) if query.timeout_ms else take())
+        response = _answer_value(taken) if kind == BYTES else await _answer_jobs(context, taken, view)
+        if not await request.is_disconnected():
+            taken.clear()
+        return response
+    finally:
+        await give_back(context.broker, group, taken)
+
+
+async def _answer_jobs(context: HttpContext, taken: Sequence[Taken], view: RecordView) -> Response:
+    jobs = []
+    for one in taken:
+        records = await answers_of(context, context.broker.topics.get(one.topic), one.partition, one.records(), view)
+        for offset, attempt, record in zip(one.offsets, one.attempts, records, strict=True):
+            id, receipt = JobId(one.partition, offset), Receipt(one.partition, offset, one.token)
+            jobs.append(TakenJob(str(id), str(receipt), attempt, one.attempts_max, one.lock_ms, record))
+    return answer_json(TakenJobs(jobs))
+
+
+def _answer_value(taken: Sequence[Taken]) -> Response:
+    """Only the value of the one job, with its receipt in a header; 204 if there is none."""
+    if not taken:
+        return Response(status_code=204)
+    one = taken[0]
+    headers = {
+        "LogMQ-Receipt": str(Receipt(one.partition, one.offsets[0], one.token)),
+        "LogMQ-Attempt": str(one.attempts[0]),
+    }
+    if (value := one.records()[0].value) is None:
+        headers["LogMQ-Value"] = "null"
+    return Response(value or b"", headers=headers, media_type=BYTES)
+
+
+# -- acknowledging -----------------------------------------------------------------------------------------------------
+
+
+async def finish_jobs(request: Request) -> Response:
+    """Finish jobs. Once this returns, they are never handed out again."""
+    return await _acknowledge(request, await json_of(request, _RECEIPTS), Outcome.DONE)
+
+
+async def retry_jobs(request: Request) -> Response:
+    """Report that jobs failed. They run again after a delay, or become dead letters after their last attempt."""
+    body = await json_of(request, _RETRY)
+    return await _acknowledge(request, body, Outcome.RETRY, body.delay_ms, body.reason)
+
+
+async def reject_jobs(request: Request) -> Response:
+    """Report that jobs can never succeed. They become dead letters at once."""
+    body = await json_of(request, _REJECTION)
+    return await _acknowledge(request, body, Outcome.REJECT, None, body.reason)
+
+
+async def extend_locks(request: Request) -> Response:
+    """Start the locks of running jobs again."""
+    body = await json_of(request, _EXTENSION)
+    return await _acknowledge(request, body, Outcome.EXTEND, body.lock_ms)
+
+
+async def _acknowledge(
+    request: Request, body: Receipts, outcome: Outcome, duration_ms: int | None = None, reason: str = ""
+) -> Response:
+    """Acknowledge each job by itself, so that one expired lock does not make the others run again."""
+    (group, topic), fields = queue_of(request), _fields_of(body)
+    acks = [ack_of(topic, _receipt(text, field), outcome, duration_ms, reason) for field, text in fields]
+    errors = await context_of(request).broker.queues.acknowledge(group, "", acks) if acks else []
+    refused = [(field, text, error) for (field, text), error in zip(fields, errors, strict=True) if error is not None]
+    if refused:
+        raise ReceiptsRefused(refused[0][0], [(text, error) for _, text, error in refused])
+    return Response(status_code=204)
+
+
+def _fields_of(body: Receipts) -> list[tuple[str, str]]:
+    """The name of each field that holds a receipt, with its text. Raises: InvalidInput."""
+    if (body.receipt is None) == (body.receipts is None):
+        raise InvalidInput('send either one "receipt" or a list of "receipts"', "receipt")
+    if body.receipt is not None:
+        return [("receipt", body.receipt)]
+    return [(f"receipts[{index}]", text) for index, text in enumerate(body.receipts or ())]
+
+
+def _receipt(text: str, field: str) -> Receipt:
+    try:
+        return Receipt.parse(text)
+    except InvalidJobId as error:
+        raise Fault(error, field) from None
+
+
+_RECEIPTS = msgspec.json.Decoder(Receipts)
+_RETRY = msgspec.json.Decoder(Retry)
+_REJECTION = msgspec.json.Decoder(Rejection)
+_EXTENSION = msgspec.json.Decoder(Extension)

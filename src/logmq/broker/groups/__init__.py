@@ -8,6 +8,7 @@ coordinator.py   the groups of one partition: the registry of their types, commi
 group_type.py    what a type of group supplies
 classic/         the type for the classic protocol
 consumer/        the type for KIP-848
+share/           the type for groups that work on queues (KIP-932)
 offsets.py       the table of committed offsets and members; pending.py has those of undecided transactions
 admin.py         the administration of groups across all brokers; reports.py has its results
 subscription.py  the topics in the metadata that a member joins with

@@ -1,15 +1,15 @@
 """The coordinator of the groups in one partition of `__consumer_offsets`.
 
 It is the registry of group types, and does what is the same for all of them: committing offsets, describing, deleting
-and expiring groups. A group exists while it has members or offsets. It has one type at a time, which can change while
-it has no members.
+and expiring groups. A group exists while it has members, offsets or queues. It has one type at a time. That can change
+while it has no members, except to and from `share`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, ClassicProtocol
@@ -20,19 +20,25 @@ from logmq.broker.groups.expected import ExpectedMembers
 from logmq.broker.groups.group_type import GroupType
 from logmq.broker.groups.offsets import CommittedOffsets, check_group_name
 from logmq.broker.groups.refusal import GroupRefusal
-from logmq.broker.groups.reports import CLASSIC, GroupOverview, GroupReport, OffsetList
+from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, OffsetList
 from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.groups.share.group import ShareGroup
+from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.groups.subscription import CONSUMER
+from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.errors import GroupHasMembers, LogMQError, Throttled, UnknownGroup
+from logmq.errors import GroupHasMembers, GroupInUse, LogMQError, Throttled, UnknownGroup
 from logmq.limits import GROUP_COUNT_MAX, OFFSETS_EXPIRY_INTERVAL_S
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
 from logmq.turns import in_turns
 
-GROUP_TYPES: tuple[type[GroupType[Any]], ...] = (ClassicGroups, ConsumerGroups)
+if TYPE_CHECKING:
+    from logmq.broker.groups.groups import QueueHost
+
+GROUP_TYPES: tuple[type[GroupType[Any]], ...] = (ClassicGroups, ConsumerGroups, ShareGroups)
 
 Type = TypeVar("Type", bound=GroupType[Any])
 
@@ -53,8 +59,10 @@ class GroupCoordinator:
         *,
         expected: ExpectedMembers | None = None,
         share: int = 1,
+        host: QueueHost | None = None,
     ) -> None:
-        """The limits on groups are divided among `share` coordinators."""
+        """The limits on groups are divided among `share` coordinators. Without `host` there are no queues."""
+        self._host = host
         self.offsets = offsets
         self.topics = topics
         self.settings = settings
@@ -104,6 +112,22 @@ class GroupCoordinator:
         consumer_groups = self.groups_of(ConsumerGroups)
         return consumer_groups if consumer_groups.has_members(name) else self.groups_of(ClassicGroups)
 
+    @property
+    def host(self) -> QueueHost:
+        """The broker's queues."""
+        assert self._host is not None
+        return self._host
+
+    def is_share(self, name: str) -> bool:
+        """Whether the group works on queues."""
+        kind = self._type_of(name)
+        return self._has_queues(name) and not self._has_offsets(name) if kind is None else kind.name == SHARE
+
+    def check_not_share(self, name: str) -> None:
+        """Check that a group may read logs. Raises: GroupInUse."""
+        if self.is_share(name):
+            raise GroupInUse(name, SHARE)
+
     def claim(self, name: str, claimant: GroupType[Any]) -> None:
         """Make a group one of this type; the other types forget it."""
         for kind in self._types.values():
@@ -140,9 +164,9 @@ class GroupCoordinator:
         With a producer, the offsets count when its transaction is committed. Older clients do not say for which member
         it commits: their transactional id alone fences the others.
         Durability: when it returns None, as for an append.
-        Raises: InvalidGroupName, InvalidTransactionState, NotCoordinator, DiskFull, Throttled, Unavailable.
+        Raises: InvalidGroupName, GroupInUse, InvalidTransactionState, NotCoordinator, DiskFull, Throttled, Unavailable.
         """
-        check_group_name(name)
+        self.check_not_share(check_group_name(name))
         names_no_member = producer_id is not None and generation < 0 and caller == Caller("")
         refusal = None if names_no_member else self._check_commit(name, caller, generation, offsets)
         if producer_id is not None and refusal is GroupRefusal.REBALANCE_IN_PROGRESS:
@@ -161,7 +185,8 @@ class GroupCoordinator:
         await self.commit(name, Caller(""), NO_GENERATION, offsets, producer_id)
 
     def check_free(self, name: str) -> None:
-        """Check that a non-member may commit a group's offsets. Raises: GroupHasMembers."""
+        """Check that a non-member may commit a group's offsets. Raises: GroupHasMembers, GroupInUse."""
+        self.check_not_share(name)
         if self._check_commit(name, Caller(""), NO_GENERATION, ()) is not None:
             raise GroupHasMembers(name)
 
@@ -198,7 +223,7 @@ class GroupCoordinator:
 
     def exists(self, name: str) -> bool:
         """Whether the group exists."""
-        return self._type_of(name) is not None or self._has_offsets(name)
+        return self._type_of(name) is not None or self._has_offsets(name) or self._has_queues(name)
 
     def check_exists(self, name: str) -> None:
         """Check that the group exists. Raises: UnknownGroup."""
@@ -208,9 +233,14 @@ class GroupCoordinator:
     def _has_offsets(self, name: str) -> bool:
         return bool(self.offsets.of_group(name) or self.offsets.pending(name))
 
+    def _has_queues(self, name: str) -> bool:
+        return self._host is not None and bool(self._host.queue_registry.of_group(name))
+
     def names(self) -> set[str]:
         """The names of all groups."""
-        return set(self.offsets.groups()).union(*(kind.groups for kind in self._types.values()))
+        with_queues = () if self._host is None else self._host.queue_registry
+        here = [name for name in with_queues if index_of(name, self.share) == self.offsets.partition.index]
+        return set(self.offsets.groups()).union(here, *(kind.groups for kind in self._types.values()))
 
     def overviews(self) -> list[GroupOverview]:
         """All groups, sorted by name."""
@@ -219,6 +249,8 @@ class GroupCoordinator:
     def describe(self, name: str) -> GroupOverview:
         """A group as it is listed. One that does not exist is DEAD."""
         kind = self._type_of(name)
+        if kind is None and self.is_share(name):
+            return self.groups_of(ShareGroups).describe(ShareGroup(name))
         if kind is None:
             return GroupOverview(name, CLASSIC, GroupState.EMPTY if self._has_offsets(name) else GroupState.DEAD, "")
         return kind.describe(kind.groups[name])
@@ -231,7 +263,7 @@ class GroupCoordinator:
         return GroupReport(self.describe(name), members, self.positions(name), node)
 
     async def delete(self, name: str) -> GroupRefusal | None:
-        """Delete a group without members, and its committed offsets.
+        """Delete a group without members or workers, and its committed offsets or its queues.
 
         Durability: as `commit`. Raises: InvalidGroupName, DiskFull, Throttled, Unavailable.
         """
@@ -239,6 +271,11 @@ class GroupCoordinator:
             return GroupRefusal.GROUP_UNKNOWN
         if any(kind.has_members(name) for kind in self._types.values()):
             return GroupRefusal.GROUP_NOT_EMPTY
+        if self._has_queues(name):
+            try:
+                await self.host.queues.delete(name)
+            except GroupHasMembers:
+                return GroupRefusal.GROUP_NOT_EMPTY
         if self._has_offsets(name):
             await self.offsets.forget_group(name)
         self._drop_if_idle(name)

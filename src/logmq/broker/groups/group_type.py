@@ -66,9 +66,8 @@ class GroupType(ABC, Generic[G]):
 
     # -- what a type supplies ----------------------------------------------------------------------------------------
 
-    @abstractmethod
     def restore(self, name: str, stored: Mapping[str, Any]) -> None:
-        """Restore a group from its stored membership. The sessions of its members begin again."""
+        """Restore a group from its stored membership, if the type stores any. Its members' sessions begin again."""
 
     @abstractmethod
     def describe(self, group: G) -> GroupOverview:

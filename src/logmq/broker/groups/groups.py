@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.expected import ExpectedMembers
@@ -27,6 +27,19 @@ from logmq.storage.engine import LogStore
 if TYPE_CHECKING:
     from logmq.broker.groups.classic.groups import ClassicProtocol
     from logmq.broker.groups.coordinator import GroupCoordinator
+    from logmq.broker.queues.queues import Queues
+    from logmq.broker.queues.registry import QueueRegistry
+
+
+class QueueHost(Protocol):
+    """The broker, as far as share groups need it."""
+
+    queue_registry: QueueRegistry
+
+    @property
+    def queues(self) -> Queues:
+        """The work queues, which may have to be loaded."""
+        ...
 
 
 class OffsetsPartition:
@@ -72,6 +85,8 @@ class Groups:
         self.settings = settings
         self._config = config
         self._clock = clock
+        self.queue_host: QueueHost | None = None
+        """To be set before the coordinators are opened."""
         self.expected = ExpectedMembers(clock)
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(store, topics, OFFSETS_TOPIC, self._load, partition_count=count, router=router)
@@ -95,6 +110,7 @@ class Groups:
             self._clock,
             expected=self.expected,
             share=self.coordinators.partition_count,
+            host=self.queue_host,
         )
         coordinator.start()
         return coordinator
@@ -110,6 +126,12 @@ class Groups:
     def classic(self, name: str) -> ClassicProtocol:
         """What answers the requests of the classic protocol for a group."""
         return self.of(name).classic_protocol(name)
+
+    async def refresh_queues(self) -> None:
+        """In a cluster, learn of the queues that other brokers have created or deleted by now. Raises: Unavailable."""
+        if self.queue_host is not None and self.coordinators.router is not None:
+            await self._topics.refresh()
+            await self.queue_host.queue_registry.reload()
 
     def offsets_of(self, name: str) -> Mapping[TopicPartition, StoredOffset]:
         """The offsets that a group has committed."""

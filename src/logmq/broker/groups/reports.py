@@ -13,6 +13,8 @@ from logmq.storage.engine import Node
 
 CLASSIC = "classic"
 """The type of a group that has only committed offsets, too."""
+SHARE = "share"
+"""The type of a group that has queues, whichever protocol its workers use."""
 
 Offsets = Mapping[TopicPartition, StoredOffset]
 OffsetList = list[tuple[TopicPartition, StoredOffset]]

@@ -42,7 +42,7 @@ class ClassicProtocol(Protocol):
     """The requests of the classic protocol. Those that wait raise NotCoordinator if the group moves meanwhile."""
 
     async def join(self, name: str, request: JoinRequest) -> JoinResult:
-        """Join a group, which is created if necessary. Returns when its generation begins."""
+        """Join a group, which is created if necessary. Returns when its generation begins. Raises: GroupInUse."""
         ...
 
     async def sync(
@@ -89,6 +89,7 @@ class ClassicGroups(GroupType[ClassicGroup]):
 
     async def join(self, name: str, request: JoinRequest) -> JoinResult:
         """See `ClassicProtocol.join`."""
+        self.coordinator.check_not_share(name)
         refusal = check_join(request) or self._check_limits(name, request)
         if refusal is not None:
             return JoinResult(request.member_id, refusal)

@@ -54,9 +54,10 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
     async def consumer_heartbeat(self, name: str, beat: ConsumerHeartbeat) -> HeartbeatResult:
         """Let a member join, stay or leave. The first member creates the group.
 
-        Durability: the changes are stored when it returns. Raises: NotLeader, NotCoordinator.
+        Durability: the changes are stored when it returns. Raises: GroupInUse, NotLeader, NotCoordinator.
         """
         coordinator = self.coordinator
+        coordinator.check_not_share(name)
         classic = coordinator.groups_of(ClassicGroups).groups.get(name)
         if classic is not None and not classic.is_idle and (refused := self._adopt(classic, beat)) is not None:
             return refused

@@ -11,7 +11,7 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.classic.member import Caller, JoinProtocol, JoinRequest, JoinResult, SyncResult
 from logmq.broker.groups.refusal import GroupRefusal
-from logmq.errors import LogMQError
+from logmq.errors import GroupInUse, LogMQError
 from logmq.limits import GROUP_NAME_SIZE_MAX
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import finish, read
@@ -51,6 +51,8 @@ async def _join(request: requests.JoinGroup, version: int, client_id: str, conte
         answer = await context.broker.groups.classic(request.group_id).join(
             request.group_id, _join_request(request, version, client_id, context)
         )
+    except GroupInUse:
+        return _join_response(version, JoinResult(request.member_id), ErrorCode.inconsistent_group_protocol)
     except LogMQError as error:
         return _join_response(version, JoinResult(request.member_id), group_code(error))
     return _join_response(version, answer, refusal_code(answer.refusal))

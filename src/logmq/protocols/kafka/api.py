@@ -22,6 +22,8 @@ SYNC_GROUP = 14
 SASL_HANDSHAKE = 17
 API_VERSIONS = 18
 SASL_AUTHENTICATE = 36
+TAKE_JOBS = 10_000
+ACKNOWLEDGE_JOBS = 10_001
 
 
 class Audited(NamedTuple):
@@ -151,3 +153,9 @@ _TABLE = (
 
 APIS: Mapping[int, Api] = {api.key: api for api in _TABLE}
 """By key."""
+
+OWN_APIS: Mapping[int, Api] = {
+    key: Api(key, name, 0, 0, 1, f"jobs.{name}_frame", needs("read group", "read topic"))
+    for key, name in ((TAKE_JOBS, "take_jobs"), (ACKNOWLEDGE_JOBS, "acknowledge_jobs"))
+}
+"""LogMQ's own requests for the workers of its Python API, see `job_messages.py`. They are not advertised."""

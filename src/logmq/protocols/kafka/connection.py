@@ -26,7 +26,15 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
 from logmq.protocols.connection import ClientConnection, Overdue
-from logmq.protocols.kafka.api import FETCH, JOIN_GROUP, PRODUCE, SASL_AUTHENTICATE, SASL_HANDSHAKE, SYNC_GROUP
+from logmq.protocols.kafka.api import (
+    FETCH,
+    JOIN_GROUP,
+    PRODUCE,
+    SASL_AUTHENTICATE,
+    SASL_HANDSHAKE,
+    SYNC_GROUP,
+    TAKE_JOBS,
+)
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
 from logmq.protocols.kafka.dispatch import Answer, Later, Response, answer
@@ -40,7 +48,9 @@ T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 _LOGINS = frozenset({SASL_HANDSHAKE, SASL_AUTHENTICATE})
-_ENDED_BY_DRAIN = frozenset({FETCH, JOIN_GROUP, SYNC_GROUP})
+_LONG_POLLS = frozenset({FETCH, TAKE_JOBS})
+_ENDED_BY_NEXT_REQUEST = frozenset({TAKE_JOBS})
+_ENDED_BY_DRAIN = _LONG_POLLS | {JOIN_GROUP, SYNC_GROUP}
 """These wait for other clients and leave nothing half done, so a broker that stops cancels them."""
 
 TURN_REQUEST_COUNT = 64
@@ -193,7 +203,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._closing = True
         self._requests.clear()
         self._reservation.leave()
-        self._cancel_blocking(frozenset({FETCH}))
+        self._cancel_blocking(_LONG_POLLS)
         self._in_flight.clear()
         self._context.broker.groups.expected.close(self._context)
         if self._quota_timer is not None:
@@ -215,6 +225,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 self._fail(frame, error)
         else:
             self._block_on(asyncio.ensure_future(asyncio.sleep(0)))
+        if self._requests and self._task is not None:  # in the next turn, when the handler has started and can answer
+            self._loop.call_soon(self._cancel_blocking, _ENDED_BY_NEXT_REQUEST)
         self._update_reading()
         self._close_if_done()
 
@@ -364,7 +376,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _answer_the_rest(self) -> bool:
         self._closing = True
-        self._cancel_blocking(frozenset({FETCH}))
+        self._cancel_blocking(_LONG_POLLS)
         self._process_requests()
         return True
 

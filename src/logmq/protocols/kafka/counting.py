@@ -8,13 +8,13 @@ from collections.abc import Iterator, Mapping
 from kio.schema.errors import ErrorCode
 
 from logmq.metrics import RequestMetrics
-from logmq.protocols.kafka.api import APIS
+from logmq.protocols.kafka.api import APIS, OWN_APIS
 from logmq.protocols.kafka.auditing import audit_error
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.encoding import has_nested
 from logmq.protocols.kafka.messages import Fields
 
-_KINDS = {key: api.title for key, api in APIS.items()}
+_KINDS = {key: api.title for key, api in {**APIS, **OWN_APIS}.items()}
 
 
 def requests_of(key: int, context: KafkaContext) -> RequestMetrics:

@@ -16,7 +16,7 @@ from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.protocols.kafka.api import API_VERSIONS, APIS
+from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS
 from logmq.protocols.kafka.auditing import audit_done
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error, count_errors, counted, errors_in
@@ -63,7 +63,7 @@ LARGE_REQUEST_SIZE = 8 * KIB
 @cache
 def handler_of(key: int) -> tuple[Handler, bool]:
     """Import the handler of an API. Returns it, and whether it is called with the frame instead of the request."""
-    module, name = APIS[key].handler.split(".")
+    module, name = (APIS.get(key) or OWN_APIS[key]).handler.split(".")
     return getattr(import_module(f"logmq.protocols.kafka.handlers.{module}"), name), name.endswith("_frame")
 
 

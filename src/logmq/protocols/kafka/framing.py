@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from logmq.errors import LogMQError
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, MIB
-from logmq.protocols.kafka.api import API_VERSIONS, APIS, PRODUCE
+from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
 
 _SIZE = struct.Struct(">i")
 _PREFIX = struct.Struct(">ih")
@@ -58,7 +58,7 @@ class Frame(Struct, frozen=True):
     @property
     def supported(self) -> bool:
         """Whether the broker supports this API in this version."""
-        api = APIS.get(self.key)
+        api = APIS.get(self.key) or OWN_APIS.get(self.key)
         return api is not None and api.min_version <= self.version <= api.max_version
 
 

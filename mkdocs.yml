@@ -34,6 +34,7 @@ nav:
   - Run:
       - Installation as a service: deploy/README.md
       - Operations: docs/operations.md
+      - Backup and restore: docs/backup.md
       - Settings: docs/settings.md
       - Security: docs/security.md
       - Clusters: docs/cluster.md

@@ -10,7 +10,7 @@ ranges are `[start, end)`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
@@ -352,6 +352,13 @@ class Inspectable(Protocol):
 
     async def overview(self) -> Overview | None:
         """The current state of the cluster that this store belongs to; None without a cluster. Raises: Unavailable."""
+        ...
+
+    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
+        """The names and contents of the objects of a one-off backup, in the order in which they must be written.
+
+        `generation` is what the receiver has claimed in its store. Raises: RequestError in a cluster; Unavailable.
+        """
         ...
 
 

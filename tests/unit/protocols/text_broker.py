@@ -139,7 +139,6 @@ async def start_broker(config: Config | None = None) -> BrokerCore:
     directory = TemporaryDirectory()
     meta = SqliteMeta(Path(directory.name), config, SYSTEM_CLOCK)
     real = LocalStore.open(SimulatedDisk(Random(0), cache_miss_rate=0), [], config, SYSTEM_CLOCK, lambda error: None)
-    real.finish_drops_of(meta)
 
     async def own() -> None:
         try:

@@ -90,6 +90,12 @@ def decode_entries(data: bytes) -> list[IndexEntry]:
     return entries
 
 
+def size_up_to(entries: memoryview, position: int) -> int:
+    """The size of those encoded entries that are at or before a position."""
+    starts = range(0, len(entries), ENTRY_SIZE)
+    return ENTRY_SIZE * bisect_right(starts, position, key=lambda start: _ENTRY.unpack_from(entries, start)[1])
+
+
 def salvage_entries(data: bytes) -> list[IndexEntry | None]:
     """The entries in the bytes of an index file, with None for each one with a wrong checksum."""
     entries: list[IndexEntry | None] = []

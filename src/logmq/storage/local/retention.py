@@ -247,6 +247,7 @@ def _redate(log: PartitionLog, segment: Segment, timestamp_ms: int) -> None:
     """Let this be the time of a segment's last record. Raises: IndexDamaged, OSError."""
     if timestamp_ms == _last_append_ms(segment):
         return
+    log.index_changes += 1
     segment.index.redate(timestamp_ms)
     if segment not in log.dirty:  # else the next checkpoint writes it
         segment.index.write(len(segment.index))

@@ -83,6 +83,7 @@ async def opened(directory: Path) -> AsyncIterator[Site]:
 @pytest.fixture
 async def site(tmp_path: Path) -> AsyncIterator[Site]:
     async with opened(tmp_path) as site:
+        site.context.broker.store.finish_drops_of(site.context.broker.topics._meta)  # backups read its Meta
         async with site.client("root") as root:
             assert (await root.post("/topics/orders/records", json={"value": "one"})).status_code == 200
             assert (await root.put("/streams/events", content=b"")).status_code == 201
@@ -100,6 +101,8 @@ RULE = {
 }
 V2 = {"content-type": "application/vnd.kafka.json.v2+json"}
 OFFSETS = {"offsets": [{"topic": "orders", "partition": 0, "offset": 0}]}
+QUEUE, MAILERS = "/groups/{group}/queues/{topic}", "/groups/mailers/queues/orders"
+WORK = ["read group:mailers", "read topic:orders"]
 
 CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "POST /topics/{topic}/records": ("/topics/orders/records", {"json": {"value": "x"}}, ["write topic:orders"]),
@@ -141,6 +144,21 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
         {"json": {"topic": "orders", "to": "earliest"}},
         ["read group:billing", "read topic:orders"],
     ),
+    "GET /groups/{group}/settings": ("/groups/billing/settings", {}, ["describe_configs group:billing"]),
+    "PATCH /groups/{group}/settings": (
+        "/groups/billing/settings",
+        {"json": {"settings": {"errors.deadletterqueue.topic.name": "failed"}}},
+        ["alter_configs group:billing", "write topic:failed"],
+    ),
+    "GET /groups/{group}/queues": ("/groups/mailers/queues", {}, ["describe group:mailers"]),
+    f"GET {QUEUE}": (MAILERS, {}, ["describe group:mailers", "describe topic:orders"]),
+    f"PUT {QUEUE}": (MAILERS, {}, WORK),
+    f"DELETE {QUEUE}": (MAILERS, {}, ["delete group:mailers", "read topic:orders"]),
+    f"GET {QUEUE}/jobs": (f"{MAILERS}/jobs?state=ready", {}, ["describe group:mailers", "read topic:orders"]),
+    **{
+        f"POST {QUEUE}/{verb}": (f"{MAILERS}/{verb}", {"json": {}}, WORK)
+        for verb in ("take", "done", "retry", "reject", "extend", "jobs/retry", "jobs/cancel")
+    },
     "GET /acls": ("/acls", {}, ["describe cluster"]),
     "POST /acls": ("/acls", {"json": {"rules": [RULE]}}, ["alter cluster"]),
     "DELETE /acls": ("/acls?principal=User:bob", {}, ["alter cluster"]),
@@ -199,7 +217,7 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "GET /streams/{topic}": ("/streams/events", {}, ["read topic:events"]),
     "DELETE /streams/{topic}": ("/streams/events", {}, ["delete topic:events"]),
 }
-LISTS = {"GET /topics", "GET /groups", "GET /tokens"}
+LISTS = {"GET /topics", "GET /groups", "GET /queues", "GET /tokens"}
 
 
 def test_the_table_is_complete() -> None:

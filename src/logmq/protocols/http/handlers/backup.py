@@ -45,7 +45,7 @@ async def describe_backup(request: Request) -> Response:
 
 
 async def copy_broker(request: Request) -> Response:
-    """Stream a consistent copy of everything that a single broker stores, as `logmq backup` reads it."""
+    """Stream a consistent copy of everything that a single broker stores, for `logmq backup`."""
     context = context_of(request)
     objects = context.broker.store.backup_objects(query_of(request, CopyQuery).generation)
     return StreamingResponse(_framed(context, objects), headers={"cache-control": "no-store"}, media_type=OBJECTS)

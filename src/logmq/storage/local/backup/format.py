@@ -32,6 +32,8 @@ from msgspec.structs import replace
 from logmq.checksum import crc32c
 from logmq.errors import StartupError
 from logmq.model import Format, TopicPartition
+from logmq.storage.local import checkpoint
+from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry
 
 STATES, RECENT, HISTORY, PACKS = "states/", "recent/", "history/", "packs/"
@@ -81,6 +83,10 @@ class StoredLog(Struct, frozen=True, array_like=True):
     checkpoint: bytes
     """A checkpoint file with this log alone: its start, end, producers and transactions."""
     segments: tuple[StoredSegment, ...]
+
+    def state(self) -> LogCheckpoint:
+        """The contents of `checkpoint`."""
+        return (checkpoint.decode(self.checkpoint) or checkpoint.EMPTY).logs[self.log_id]
 
     def streams(self) -> set[int]:
         """The streams of its files."""

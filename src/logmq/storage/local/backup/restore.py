@@ -182,25 +182,31 @@ def _complete_logs(
     """Give all files their ends, and sync them. Returns the offsets that are lost."""
 
     def complete(partition: TopicPartition) -> list[DamagedRange]:
-        lost: list[DamagedRange] = []
-        log = logs[partition]
+        log, lost = logs[partition], []
         for stored in log.segments:
             segment = _complete_index(opened, partition, log.log_id, stored, holes)
             if has_records:
                 _fill(segment.file, holes.get(segment.name, ()), 0)
                 segment.file.truncate(stored.end.position)
             if segment.name in holes or segment.index.name in holes:
-                for first, following in _mend(segment, log, holes.get(segment.name, []), has_records=has_records):
-                    if lost and lost[-1].next_offset == first:
-                        lost[-1].next_offset = following
-                    else:
-                        lost.append(DamagedRange(partition, first, following))
+                lost += list(_mend(segment, log, holes.get(segment.name, []), has_records=has_records))
             segment.file.sync()
             opened.get(segment.index.name).sync()
-        return lost
+        return _joined(partition, lost, log.state().log_start_offset) if lost else []
 
     with ThreadPool(WORK_THREADS, "logmq-restore") as threads:
         return [one for lost in threads.map(complete, sorted(logs)) for one in lost]
+
+
+def _joined(partition: TopicPartition, ranges: list[tuple[int, int]], start_offset: int) -> list[DamagedRange]:
+    """Ranges of offsets, joined where they touch, and without those before the log's start."""
+    joined: list[DamagedRange] = []
+    for first, following in ranges:
+        if joined and joined[-1].next_offset == first:
+            joined[-1].next_offset = following
+        elif following > start_offset:
+            joined.append(DamagedRange(partition, max(first, start_offset), following))
+    return joined
 
 
 def _complete_index(
@@ -279,9 +285,7 @@ async def _write_meta(path: Path, point: Point, topics: Collection[str] | None) 
 
 def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog], *, is_whole: bool) -> None:
     """The rest of steps 3 and 4. Only a whole directory may continue the backup."""
-    states: dict[int, checkpoint.LogCheckpoint] = {}
-    for log in logs.values():
-        states |= (checkpoint.decode(log.checkpoint) or checkpoint.EMPTY).logs
+    states = {log.log_id: log.state() for log in logs.values()}
     create_journal_file(files, 1, JOURNAL_FIRST_FILE_SIZE, beside_commits=False)
     notes.write(files, {})
     if is_whole:

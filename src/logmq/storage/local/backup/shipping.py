@@ -20,7 +20,7 @@ from logmq.storage.local import checkpoint
 from logmq.storage.local.backup.format import Point, Run, StoredLog, StoredSegment, first_stream
 from logmq.storage.local.backup.packing import Pack, Packer, Part, Uploads
 from logmq.storage.local.backup.source import LogSnapshot, Outdated, SegmentEnd, Snapshot, Source, Version
-from logmq.storage.local.index import ENTRY_SIZE
+from logmq.storage.local.index import ENTRY_SIZE, size_up_to
 from logmq.storage.local.segment import Segment
 
 _log = logging.getLogger(__name__)
@@ -164,10 +164,7 @@ class Shipper:
 
     def _read_segment(self, log: LogSnapshot, segment: Segment, copy: _SegmentCopy, end: SegmentEnd) -> Iterator[Pack]:
         read = partial(self._source.read, log, segment)
-        if copy.entries.size < end.entry_count * ENTRY_SIZE:
-            data = read(partial(segment.index.encoded, copy.entries.size // ENTRY_SIZE, end.entry_count))
-            self._add(copy.entries, data, -1)
-            copy.entries_crc = crc32c(data, copy.entries_crc)
+        entries = memoryview(read(partial(segment.index.encoded, copy.entries.size // ENTRY_SIZE, end.entry_count)))
         while (position := copy.records.size) < end.end.position:
             if self._packer.size >= BACKUP_PACK_SIZE:
                 yield self._packer.take()
@@ -178,12 +175,22 @@ class Shipper:
             if len(data) < size:  # a restore reports the range, as this broker does
                 _log.warning("cannot back up the end of a file, which is missing", extra={"file": segment.name})
                 copy.records.size = end.end.position
+            # Entries go with their records, so that the loss of an object leaves the records in all others readable.
+            entries = self._add_entries(copy, entries, size_up_to(entries, copy.records.size))
+        self._add_entries(copy, entries, len(entries))
         copy.next_offset = end.end.offset
         copy.stored = StoredSegment(
             *(segment.base_offset, end.end, end.since, segment.index.is_first),
             *(copy.records.runs(), copy.entries.runs(), copy.entries_crc),
         )
         copy.is_final = segment is not log.segments[-1]
+
+    def _add_entries(self, copy: _SegmentCopy, entries: memoryview, size: int) -> memoryview:
+        """Add the first `size` bytes of some entries; returns the others."""
+        if size:
+            self._add(copy.entries, bytes(entries[:size]), -1)
+            copy.entries_crc = crc32c(entries[:size], copy.entries_crc)
+        return entries[size:]
 
     def _add(self, copy: _FileCopy, data: bytes, offset: int) -> None:
         if not copy.stream:

@@ -1,0 +1,175 @@
+"""Backup and restore as a user does them: real brokers and commands, with a backup in a directory."""
+
+import json
+import sys
+import time
+from urllib.request import urlopen
+
+import pytest
+from tests.integration.broker import BrokerProcess, logmq, run, serve_command
+
+from logmq import Broker, Client
+from logmq.errors import StartupError
+
+QUICK = "--backup-interval-ms=20"
+
+
+def backup_of(broker: BrokerProcess) -> dict:
+    with urlopen(f"http://127.0.0.1:{broker.port}/backup") as response:
+        return json.load(response)
+
+
+def wait_until(broker: BrokerProcess, state: str = "ok") -> dict:
+    """Wait for a state of the backup; for `ok`, until it has everything that was stored before this call."""
+    began = time.monotonic()
+    while (waited_s := time.monotonic() - began) < 60:
+        found = backup_of(broker)
+        if found["state"] == state and (state != "ok" or (waited_s > 0.1 and found["lag_s"] < waited_s)):
+            return found
+        time.sleep(0.02)
+    raise AssertionError(found)
+
+
+def values(path, topic: str) -> list[str]:
+    with Broker(path) as log:
+        return [message.value for message in log.topic(topic, type=str).read()]
+
+
+def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rules(tmp_path):
+    backup = str(tmp_path / "backup")
+    assert run(["sh", "-c", f"echo secret-password | {sys.executable} -m logmq user add root --superuser"
+        f" --data-dir {tmp_path / 'data'}"])[0] == 0  # fmt: skip
+    with BrokerProcess(tmp_path / "data", "--backup", backup, QUICK) as broker:
+        server = f"--server={broker.port}"
+        assert logmq("topic", "create", "orders", "-p", "2", "--set", "retention.ms=3d", server)[0] == 0
+        assert logmq("acl", "add", "billing", "read", "topic:orders", server)[0] == 0
+        with Client(f"127.0.0.1:{broker.port}") as log:
+            orders = log.topic("orders", type=str)
+            orders.send("first", key="a")
+            assert [one.value for one in orders.subscribe(group="billing", timeout=0.5)] == ["first"]
+            orders.send("second", key="a")
+        wait_until(broker)
+        code, output = logmq("backup", "status", server)
+        assert (code, "state         ok" in output) == (0, True), output
+        with urlopen(f"http://127.0.0.1:{broker.port}/metrics") as response:
+            assert b"\nlogmq_backup_failing 0" in response.read()
+        broker.kill()
+    assert (tmp_path / "backup").stat().st_mode & 0o077 == 0
+    code, output = logmq("backup", "verify", "--from", backup)
+    assert (code, "no problems found" in output) == (0, True), output
+    code, output = logmq("restore", "--from", backup, "--data-dir", str(tmp_path / "new"))
+    assert (code, "1 topic, " in output) == (0, True), output
+    assert logmq("verify", "--data-dir", str(tmp_path / "new"))[0] == 0
+    with BrokerProcess(tmp_path / "new", "--backup", backup, "--authentication=required") as broker:
+        server = f"logmq://root:secret-password@127.0.0.1:{broker.port}"
+        with Client(server) as log:
+            assert [one.value for one in log.topic("orders", type=str).subscribe(group="billing", timeout=0.5)] == [
+                "second"
+            ]
+        command = [sys.executable, "-m", "logmq"]
+        assert "3d" in run([*command, "topic", "describe", "orders"], variables={"LOGMQ_SERVER": server})[1]
+        assert "billing" in run([*command, "acl", "list"], variables={"LOGMQ_SERVER": server})[1]
+    code, output = run(serve_command(tmp_path / "data", "--backup", backup))
+    assert (code, "another broker has taken it over" in output) == (1, True), output
+
+
+def test_a_broker_without_a_disk_comes_back_with_everything_after_a_clean_stop(tmp_path):
+    settings = {"backup": tmp_path / "backup", "backup_restore": True, "backup_interval_ms": "1h"}
+    for count in range(1, 4):
+        with Broker(**settings) as log:
+            topic = log.topic("t", type=int)
+            topic.send(count)
+            assert [one.value for one in topic.read()] == list(range(1, count + 1))
+
+
+def test_an_empty_directory_is_refused_and_stays_empty(tmp_path):
+    with Broker(tmp_path / "data", backup=tmp_path / "backup") as log:
+        log.append("t", "kept")
+        with pytest.raises(StartupError, match=r"refusing to overwrite the backup.*--backup-restore"):
+            Broker(tmp_path / "empty", backup=tmp_path / "backup").start()
+    assert list((tmp_path / "empty").iterdir()) == []
+
+
+def test_a_topic_is_restored_from_before_it_was_deleted(tmp_path):
+    backup = str(tmp_path / "backup")
+    with BrokerProcess(tmp_path / "data", "--backup", backup, QUICK) as broker:
+        broker.ask(b"PRODUCE orders precious", b"PRODUCE other x")
+        wait_until(broker)
+        moment = logmq("backup", "status", "--from", backup)[1].split("newest point")[1].split()[0]
+        assert logmq("topic", "delete", "orders", "--yes", f"--server={broker.port}")[0] == 0
+    restore = ("restore", "--from", backup, "--data-dir", str(tmp_path / "new"), "--topic", "orders")
+    code, output = logmq(*restore)
+    assert (code, "choose a time before that with --until" in output) == (1, True), output
+    assert logmq(*restore, "--until", "yesterday")[0] == 2
+    assert logmq(*restore, "--until", moment)[0] == 0
+    assert not (tmp_path / "new" / "other.log").exists()
+    assert values(tmp_path / "new", "orders") == ["precious"]
+    code, output = logmq(*restore, "--until", moment)
+    assert (code, "has data already" in output) == (1, True), output
+
+
+def test_a_one_off_copy_is_restored_and_never_overwritten(tmp_path):
+    copy = str(tmp_path / "copy")
+    with BrokerProcess(tmp_path / "data") as broker:
+        broker.ask(b"PRODUCE t small", *[b"PRODUCE large " + b"x" * 1_000_000] * 10)
+        code, output = logmq("backup", "--to", copy, f"--server={broker.port}")
+        assert (code, "2 topics, 10,000,049 bytes" in output) == (0, True), output
+        code, output = logmq("backup", "--to", copy, f"--server={broker.port}")
+        assert (code, "has a backup already" in output) == (1, True), output
+        code, output = logmq("backup", "status", f"--server={broker.port}")
+        assert (code, "no continuous backup" in output) == (1, True), output
+    assert logmq("restore", "--from", copy, "--data-dir", str(tmp_path / "new"))[0] == 0
+    assert (tmp_path / "new" / "large.log").read_bytes() == (tmp_path / "data" / "large.log").read_bytes()
+
+    max((tmp_path / "copy" / "packs").iterdir(), key=lambda pack: pack.stat().st_size).unlink()
+    for command in (("backup", "verify"), ("restore", "--data-dir", str(tmp_path / "rest"))):
+        code, output = logmq(*command, "--from", copy)
+        assert (code, "large/0: offsets 0 to 9000035 are missing" in output) == (1, True), output
+
+
+def test_no_broker_starts_on_an_unfinished_restore_unless_it_may_finish_it(tmp_path):
+    with Broker(backup=tmp_path / "backup") as log:
+        log.append("t", "whole")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "restoring").touch()
+    (tmp_path / "data" / "t.log").write_bytes(b"\0\0\0\x05wh\0\0\0")
+    with pytest.raises(StartupError, match="was interrupted"):
+        Broker(tmp_path / "data").start()
+    Broker(tmp_path / "data", backup=tmp_path / "backup", backup_restore=True).start().close()
+    assert values(tmp_path / "data", "t") == ["whole"]
+
+
+def test_a_running_broker_whose_backup_is_taken_over_reports_it_and_keeps_serving(tmp_path):
+    backup = str(tmp_path / "backup")
+    with BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old:
+        old.ask(b"PRODUCE t both")
+        wait_until(old)
+        with Broker(tmp_path / "new", backup=backup, backup_restore=True) as new:
+            new.append("t", "new")
+            assert old.ask(b"PRODUCE t old") == [b"OK 8"]
+            assert "another broker has taken over" in wait_until(old, "refused")["error"]
+            assert logmq("backup", "status", f"--server={old.port}")[0] == 1
+            assert old.ask(b"PRODUCE t older") == [b"OK 15"]
+    assert logmq("restore", "--from", backup, "--data-dir", str(tmp_path / "third"))[0] == 0
+    assert values(tmp_path / "third", "t") == ["both", "new"]
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        (["--backup-restore"], "needs --backup"),
+        (["--backup=file://relative/path"], "is not allowed"),
+        (["--backup=/backup", "--cluster=etcd://127.0.0.1:1/x"], "is for a single broker"),
+    ],
+)
+def test_wrong_settings_prevent_the_start(tmp_path, flags, message):
+    code, output = run(serve_command(tmp_path / "data", *flags))
+    assert (code, message in output) == (2, True), output
+
+
+def test_a_broker_without_a_backup_does_not_load_its_code():
+    program = (
+        "import logmq, sys; logmq.Broker().append('t', 'x');"
+        " print([name for name in sys.modules if 'backup' in name or '.objects' in name or 'obstore' in name])"
+    )
+    assert run([sys.executable, "-c", program]) == (0, "[]\n")

@@ -1,0 +1,104 @@
+"""What a backup sends and keeps is bounded, and its history reaches back as far as it should."""
+
+from collections import Counter
+
+import pytest
+from tests.simulation.backup.conftest import HOUR_MS
+from tests.simulation.disk import PowerCut
+from tests.simulation.workload import make_append
+
+from logmq.model import Format, TopicPartition
+from logmq.storage.local.backup.catalog import find_point
+from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.restore import restore
+
+
+@pytest.mark.parametrize("partition_count", [1, 100])
+async def test_a_point_takes_two_requests_however_many_partitions_have_changed(site, partition_count):
+    topic = await site.host.topics.create("t", format=Format.PLAIN, partition_count=partition_count)
+    await site.host.store.append([make_append(one, [b"x"]) for one in topic.partitions()])
+    site.bucket.requests.clear()
+    await site.writer.ship()
+    assert site.bucket.requests == Counter(put=1, get=1)
+
+
+async def test_an_idle_broker_sends_nothing_but_to_delete_its_history(site):
+    await site.ship("t", b"x")
+    await site.host.store._maintenance.write_checkpoint()
+    await site.wait(HOUR_MS)
+    site.bucket.requests.clear()
+    await site.wait(22 * HOUR_MS)
+    assert not site.bucket.requests
+    await site.wait(3 * HOUR_MS)
+    assert (len(site.bucket.under("states/")), site.bucket.under("history/")) == (2, [])
+    site.bucket.requests.clear()
+    await site.wait(100 * HOUR_MS)
+    assert not site.bucket.requests
+
+
+async def test_small_objects_are_merged_and_every_point_can_still_be_restored(site):
+    times = []
+    for _ in range(13):
+        for _ in range(4):
+            await site.ship("t", b"0123456789ab")
+            times.append(site.clock.now_ms())
+        await site.wait(300_000, 300_000)
+    assert (len(site.bucket.under("packs/")), site.bucket.under("recent/")) == (1, [])
+    host, _ = await site.restore(times[5] + 999)
+    assert host.store.bounds(TopicPartition("t", 0)).high_watermark == 6 * 16
+
+
+async def test_a_deleted_topic_can_be_restored_for_the_window_and_is_then_erased(site):
+    await site.host.put("gone", b"personal data")
+    await site.ship("kept", b"other data")
+    before_ms = site.clock.now_ms()
+    await site.host.topics.drop("gone")
+    await site.wait(23 * HOUR_MS)
+    with pytest.raises(BackupError, match=r"no topic 'gone' at .* choose a time before that with --until"):
+        await site.restore(topics=["gone"])
+    host, _ = await site.restore(before_ms, topics=["gone"])
+    assert [topic.name for topic in host.topics] == ["gone"]
+    assert await host.read(TopicPartition("gone", 0)) == [b"\0\0\0\x0dpersonal data"]
+    await site.wait(27 * HOUR_MS)
+    assert not any(b"personal data" in data for data in site.bucket.objects.values())
+    with pytest.raises(BackupError, match="reaches back only to"):
+        await site.restore(before_ms)
+    assert await (await site.restore())[0].state() == await site.host.state()
+
+
+@pytest.mark.parametrize("how", ["cleanly", "crash", "restored"])
+async def test_a_new_start_uploads_no_record_again(site, how):
+    for number in range(10):
+        await site.ship("t", *[b"record %d " % number * 20] * 5)
+    if how == "restored":
+        site.host, _ = await site.restore()
+    else:
+        await site.host.stop(how=how)
+        await site.host.start()
+    before = set(site.bucket.objects)
+    await site.join()
+    assert not any(b"record" in site.bucket.objects[name] for name in site.bucket.objects.keys() - before)
+    assert await (await site.restore())[0].state() == await site.host.state()
+
+
+async def test_a_resumed_restore_downloads_only_what_is_missing(site):
+    await site.ship("t", *[b"x" * 96] * 1000)
+    host, found, sizes = site.new_host(), await find_point(site.bucket), []
+
+    def die_near_the_end(size):
+        sizes.append(size)
+        if sum(sizes) > 90_000:
+            raise PowerCut
+
+    with pytest.raises(PowerCut):
+        await restore(site.bucket, found, host.disk, host.path, progress=die_near_the_end)
+    get, fetched = site.bucket.get, []
+
+    async def counting_get(name, start, size):
+        fetched.append(size if start else 0)  # not the headers
+        return await get(name, start, size)
+
+    site.bucket.get = counting_get
+    await restore(site.bucket, found, host.disk, host.path)
+    assert 0 < sum(fetched) < 15_000
+    assert await (await host.start()).state() == await site.host.state()

@@ -1,0 +1,151 @@
+"""A missing or damaged object is reported with its range, and the rest is restored."""
+
+from random import Random
+
+import pytest
+from tests.simulation.seeds import more_at_length
+
+from logmq.model import TopicPartition
+from logmq.storage.local.backup import format
+from logmq.storage.local.backup.catalog import find_point
+from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.restore import verify
+from logmq.storage.local.backup.tidying import BytesLost
+
+T = TopicPartition("t", 0)
+
+
+def frame(number: int) -> bytes:
+    return b"\0\0\0\x60" + b"%096d" % number
+
+
+async def fill(site, count: int = 5) -> list[str]:
+    """A message of 100 bytes in each of so many objects, whose names are returned."""
+    for number in range(count):
+        await site.ship("t", frame(number)[4:])
+    return site.bucket.under("recent/")
+
+
+@pytest.mark.parametrize("fault", ["missing", "cut", 30, -1])
+async def test_one_object_costs_exactly_its_messages(site, fault):
+    """A number is the position of a flipped bit: in the header, or in the data."""
+    word = "missing" if fault == "missing" else "damaged"
+    name = (await fill(site))[2]
+    if fault == "missing":
+        del site.bucket.objects[name]
+    elif fault == "cut":
+        site.bucket.objects[name] = site.bucket.objects[name][:-10]
+    else:
+        site.bucket.flip(name, fault)
+    host, outcome = await site.restore()
+    assert outcome.findings() == [f"{name} is {word}", "t/0: offsets 200 to 299 are missing"]
+    assert await host.read(T) == [frame(0) + frame(1), (200, 300), frame(3) + frame(4)]
+    assert await host.put("t", b"next") == 500
+    checked = await verify(site.bucket, await find_point(site.bucket))
+    assert checked.findings() == [f"{name} is {word}", "t/0: offsets 0 to 299 are missing"]
+
+
+async def test_a_lost_pack_does_not_take_the_rest_of_a_large_upload_with_it(site):
+    await site.ship("t", *[frame(number)[4:] for number in range(400)])
+    del site.bucket.objects[site.bucket.under("packs/")[0]]
+    host, _ = await site.restore()
+    assert await host.read(T) == [(0, 4500), b"".join(map(frame, range(45, 400)))]
+
+
+async def test_several_missing_objects_are_reported_with_their_times(site):
+    for name in (await fill(site))[1:4]:
+        del site.bucket.objects[name]
+    host, outcome = await site.restore()
+    assert "between 2023-11-14T22:13:21.000Z and 2023-11-14T22:13:24.000Z are missing" in outcome.problems[0]
+    assert await host.read(T) == [frame(0), (100, 400), frame(4)]
+
+
+async def test_a_damaged_newest_object_gives_the_point_before(site):
+    name = (await fill(site))[-1]
+    site.bucket.flip(name, 30)
+    host, outcome = await site.restore()
+    assert outcome.findings() == [f"{name} is damaged"]
+    assert await host.read(T) == [b"".join(map(frame, range(4)))]
+
+
+@pytest.mark.parametrize("damaged_count", [1, 2])
+async def test_a_damaged_state_is_replaced_by_its_copy_or_by_history(site, damaged_count):
+    await fill(site)
+    await site.wait(300_000, 300_000)
+    names = site.bucket.under("states/")[-damaged_count:]
+    for name in names:
+        site.bucket.flip(name, 30)
+    host, outcome = await site.restore()
+    assert sorted(outcome.findings()) == [f"{name} is damaged" for name in names]
+    assert await host.state() == await site.host.state()
+
+
+async def test_a_backup_without_its_states_is_not_taken_for_an_empty_one(site):
+    await fill(site)
+    await site.bucket.delete(site.bucket.under("states/"))
+    with pytest.raises(BackupError, match="no point of it can be read"):
+        await find_point(site.bucket)
+
+
+async def test_a_backup_of_a_newer_version_is_refused(site, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(format, "_VERSION", 2)
+        await fill(site, 1)
+    with pytest.raises(BackupError, match="use the newer LogMQ"):
+        await find_point(site.bucket)
+
+
+@pytest.mark.parametrize("seed", more_at_length(3, 100))
+async def test_whatever_is_lost_nothing_wrong_is_served_and_all_else_is(site, seed):
+    """Random packs lose bits or vanish. What the broker then reports as damaged is what the restore has reported."""
+    rng = site.host.rng = Random(seed)
+    for _ in range(8):
+        for _ in range(10):
+            await site.host.work()
+        await site.writer.ship()
+    await site.wait(300_000, 300_000)
+    packs = site.bucket.under("packs/")
+    for name in rng.sample(packs, (len(packs) + 2) // 3):
+        if rng.random() < 0.5:
+            del site.bucket.objects[name]
+        else:
+            site.bucket.flip(name, rng.randrange(len(site.bucket.objects[name])))
+    host, outcome = await site.restore()
+    for partition in (one for topic in host.topics for one in topic.partitions()):
+        start = host.store.bounds(partition).log_start_offset
+        assert host.store.bounds(partition) == site.host.store.bounds(partition)
+        lost = [one for one in outcome.lost if one.partition == partition]
+        (whole,) = await site.host.read(partition) or [b""]
+        found = await host.read(partition)
+        assert all(one in whole for one in found if isinstance(one, bytes))
+        assert [one for one in found if isinstance(one, tuple)] == [(one.first_offset, one.next_offset) for one in lost]
+        assert lost or found == await site.host.read(partition)
+        assert all(one.first_offset >= start for one in lost)
+
+
+@pytest.mark.parametrize("fault", ["missing", 30, -1])
+async def test_damage_that_a_merge_finds_is_healed_by_uploading_again(site, fault):
+    name = (await fill(site))[2]
+    if fault == "missing":
+        del site.bucket.objects[name]
+    else:
+        site.bucket.flip(name, fault)
+    with pytest.raises(BytesLost, match=name):
+        await site.wait(300_000, 300_000)
+    await site.join(afresh=True)
+    await site.wait(300_000, 300_000)
+    host, outcome = await site.restore()
+    assert (outcome.findings(), site.bucket.under("recent/")) == ([], [])
+    assert await host.state() == await site.host.state()
+
+
+async def test_a_damaged_index_of_the_broker_is_repaired_and_backed_up(site):
+    await site.host.put("t", *[frame(number)[4:] for number in range(25)])
+    await site.host.put("t", *[frame(number)[4:] for number in range(25)])
+    await site.host.stop()
+    await site.host.start()
+    site.host.disk.flip("t.index", len(site.host.disk.content("t.index")) - 1, 0)
+    await site.join()
+    host, outcome = await site.restore()
+    assert outcome.findings() == []
+    assert await host.read(T) == [b"".join(map(frame, range(25))) * 2]

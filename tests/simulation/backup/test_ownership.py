@@ -1,0 +1,110 @@
+"""Only a directory that has everything in a backup may write to it, and only one at a time."""
+
+import asyncio
+import shutil
+from random import Random
+
+import pytest
+from tests.simulation.backup.bucket import Bucket, Connection
+from tests.simulation.backup.host import Host
+
+from logmq.model import TopicPartition
+from logmq.storage.local.backup.catalog import find_point
+from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.ownership import Refused, claim
+from logmq.storage.local.backup.restore import restore
+from logmq.storage.local.backup.stores import RetryingObjects
+
+
+async def copy_of(site) -> Host:
+    """A copy of the idle broker's directory."""
+    copy = site.new_host()
+    for name in site.host.disk.sizes():
+        copy.disk.create(name).write_at(0, [site.host.disk.content(name)])
+    shutil.copy(site.host.path / "meta.sqlite", copy.path)
+    return copy
+
+
+async def assert_refused(site, host: Host, reason: str) -> None:
+    before = dict(site.bucket.objects)
+    with pytest.raises(Refused, match=reason):
+        await host.join(site.bucket)
+    assert site.bucket.objects == before
+
+
+async def test_an_empty_directory_is_refused(site):
+    await site.ship("t", b"kept")
+    await assert_refused(site, await site.new_host().start(), "it was not made from this data directory")
+
+
+async def test_an_older_copy_is_refused_even_if_only_a_user_was_added_since(site):
+    await site.ship("t", b"kept")
+    copy = await copy_of(site)
+    await site.host.meta.change_entries("user", {"alice": "secret"})
+    await site.writer.ship()
+    await assert_refused(site, await copy.start(), "this data directory is older")
+
+
+async def test_older_logs_with_a_newer_note_are_refused(site):
+    copy = await copy_of(site)
+    await site.ship("t", b"kept")
+    copy.disk.create("backup").write_at(0, [site.host.disk.content("backup")])
+    await assert_refused(site, await copy.start(), "this data directory is older")
+
+
+async def test_a_directory_that_has_lost_its_users_is_refused(site):
+    copy = await copy_of(site)
+    (copy.path / "meta.sqlite").unlink()
+    await assert_refused(site, await copy.start(), "has lost its meta.sqlite")
+
+
+async def test_a_restore_of_an_earlier_moment_or_of_one_topic_is_refused(site):
+    await site.ship("t", b"first")
+    await site.ship("u", b"second")
+    await assert_refused(site, (await site.restore(site.clock.now_ms() - 1))[0], "this data directory is older")
+    await assert_refused(site, (await site.restore(topics=["u"]))[0], "it was not made from this data directory")
+
+
+async def test_what_the_old_machine_writes_after_a_restore_is_never_mixed_in(site):
+    """Both append different messages at the same offsets, and the old one gets its objects into the bucket."""
+    await site.ship("t", b"both")
+    new, _ = await site.restore()
+    writer = await new.join(site.bucket)
+    await writer.ship()
+    with pytest.raises(Refused, match="another broker has taken over"):
+        await site.ship("t", *[b"old" * 300] * 10)
+    await new.put("t", *[b"new" * 300] * 10)
+    await writer.ship()
+    assert any(b"oldold" in data for data in site.bucket.objects.values())
+    assert await (await site.restore())[0].state() == await new.state()
+    await assert_refused(site, site.host, "another broker has taken it over")
+
+
+async def test_a_broker_that_dies_before_its_first_point_does_not_lock_out_the_owner(site):
+    await site.ship("t", b"first")
+    await (await site.restore())[0].join(site.bucket)
+    with pytest.raises(Refused):
+        await site.ship("t", b"second")
+    await site.join()
+    assert await (await site.restore())[0].state() == await site.host.state()
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_brokers_that_claim_at_the_same_time_get_different_generations(seed, monkeypatch):
+    monkeypatch.setattr("logmq.storage.local.backup.stores.RETRY_S", 0)
+    rng, bucket = Random(seed), Bucket()
+
+    async def meanwhile():
+        for _ in range(rng.randrange(4)):
+            await asyncio.sleep(0)
+
+    objects = RetryingObjects(Connection(bucket, rng, meanwhile, []), lambda error, attempt: None)
+    assert len(set(await asyncio.gather(*[claim(objects, token) for token in "abc"]))) == 3
+
+
+async def test_a_restore_never_overwrites_data(site):
+    await site.ship("t", b"backed up")
+    await site.host.put("t", b"only here")
+    with pytest.raises(BackupError, match="has data already"):
+        await restore(site.bucket, await find_point(site.bucket), site.host.disk, site.host.path)
+    assert await site.host.read(TopicPartition("t", 0)) == [b"\0\0\0\x09backed up\0\0\0\x09only here"]

@@ -51,9 +51,9 @@ class NatsServer(ServerProcess):
         config.write_text(_CONFIG.format(host=address.host, port=address.port, directory=directory / "nats"))
         super().__init__([_binary(), "--config", str(config)], address, directory / "nats.out")
         stream = {"name": TOPIC, "subjects": [TOPIC], "storage": "file", "retention": "limits", "num_replicas": 1}
-        self._ask(f"$JS.API.STREAM.CREATE.{TOPIC}", stream)
+        self.ask(f"$JS.API.STREAM.CREATE.{TOPIC}", stream)
 
-    def _ask(self, subject: str, question: dict[str, Any]) -> dict[str, Any]:
+    def ask(self, subject: str, question: dict[str, Any]) -> dict[str, Any]:
         """One request to the JetStream API. Raises: RuntimeError with what it answered, if that is an error."""
         body = json.dumps(question).encode()
         with socket.create_connection((self.address.host, self.address.port), 10) as connection:
@@ -73,7 +73,7 @@ class NatsServer(ServerProcess):
 
     def stored_count(self, size: int) -> int:
         """As the stream's state has it."""
-        count: int = self._ask(f"$JS.API.STREAM.INFO.{TOPIC}", {})["state"]["messages"]
+        count: int = self.ask(f"$JS.API.STREAM.INFO.{TOPIC}", {})["state"]["messages"]
         return count
 
 

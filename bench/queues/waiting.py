@@ -1,0 +1,93 @@
+"""Workers that wait: how soon they get a new job, and a delayed one among millions."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from random import Random
+from statistics import median
+
+from confluent_kafka import Producer
+
+from bench.peers.logmq import LogMQServer
+from bench.queues.workers import PAYLOAD, connect, receive_until
+from logmq.config import DAY, HOUR
+
+_PAUSE_S = 0.003
+_PROBE_COUNT = 1_000
+_PROBE_SPAN_MS = 5_000
+_FILL_S_PER_JOB = 30e-6
+"""A generous guess: the probes must become due after the restart."""
+
+
+def latencies_ms(directory: Path, count: int = 1500) -> dict[str, float]:
+    """The median time from sending a message until a waiting worker has it, and until a follower has it, in turns."""
+    times: dict[str, list[float]] = {"worker": [], "follower": []}
+    with (
+        LogMQServer(directory) as server,
+        connect(server) as producer,
+        connect(server) as worker,
+        connect(server) as follower,
+    ):
+        producer.sendall(b"CREATE worker 1\nCREATE follower 1\n")
+        receive_until(producer, b"OK", 2)
+        worker.sendall(b"TAKE g worker wait=30s\n")
+        follower.sendall(b"FOLLOW follower 0\n")
+        for _ in range(count):
+            for name, reader in (("worker", worker), ("follower", follower)):
+                time.sleep(_PAUSE_S)
+                began = time.perf_counter()
+                producer.sendall(b"PRODUCE %s %s\n" % (name.encode(), PAYLOAD))
+                received = receive_until(reader, b"!\n")
+                times[name].append(1000 * (time.perf_counter() - began))
+                receive_until(producer, b"\n")
+                if reader is worker:
+                    worker.sendall(b"DONE g worker %s\n" % received.split(b" ")[1])
+                    receive_until(worker, b"OK\n")
+                    worker.sendall(b"TAKE g worker wait=30s\n")
+    return {name: median(values) for name, values in times.items()}
+
+
+def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
+    """Store jobs that are due within a month, and among them some that are due soon; kill and restart the broker."""
+    first_due_ms = round(1000 * (time.time() + 6 + count * _FILL_S_PER_JOB))
+    with LogMQServer(directory) as server, connect(server) as worker:
+        worker.sendall(b"CREATE later 1 format=batch\nTAKE g later\n")
+        receive_until(worker, b"NONE\n")
+        _fill(server, count, first_due_ms)
+        worker.sendall(b"TAKE g later\nPRODUCE later ready!\n")  # the first is answered once the queue has read all
+        assert b"NONE\n" in receive_until(worker, b"OK "), "the broker was filled too slowly"
+        time.sleep(1)
+        peak = server.memory_peak_bytes()
+        server.kill()
+    with LogMQServer(directory) as server, connect(server) as worker:
+        worker.sendall(b"TAKE g later lock=1h\n")
+        assert receive_until(worker, b"\n").endswith(b"ready!\n")
+        restart_s = time.monotonic() - server.started_s
+        assert time.time() * 1000 < first_due_ms, "the broker was filled too slowly"
+        late_ms = []
+        for _ in range(_PROBE_COUNT):
+            worker.sendall(b"TAKE g later wait=5m lock=1h\n")
+            worker.settimeout(300)
+            late_ms.append(1000 * time.time() - int(receive_until(worker, b"\n").split(b" ")[4]))
+        assert min(late_ms) > -1, "a job was early"
+        return {
+            "memory_mb": server.memory_bytes() / 1e6,
+            "peak_memory_mb": max(peak, server.memory_peak_bytes()) / 1e6,
+            "restart_s": restart_s,
+            "median_late_ms": median(late_ms),
+            "most_late_ms": max(late_ms),
+        }
+
+
+def _fill(server: LogMQServer, count: int, first_due_ms: int) -> None:
+    producer, random = Producer({"bootstrap.servers": f"{server.address.host}:{server.address.port}"}), Random(1)
+    for number in range(count):
+        is_probe = number % (count // _PROBE_COUNT) == 0
+        due = b"%d" % (
+            first_due_ms + (random.randrange(_PROBE_SPAN_MS) if is_probe else random.randrange(HOUR, 30 * DAY))
+        )
+        producer.produce("later", due + b" " + PAYLOAD[len(due) + 1 :], headers=[("logmq-job-due", due)])
+        if number % 20_000 == 19_999:
+            assert producer.flush(60) == 0
+    assert producer.flush(60) == 0

@@ -98,14 +98,14 @@ def _without_threads() -> Iterator[None]:
         yield
 
 
-def run(main: Coroutine[Any, Any, None], random: Random) -> None:
-    """Run to the end. An error that no task has handled fails the run."""
+def run(main: Coroutine[Any, Any, None], random: Random, expected: type[BaseException] | tuple[()] = ()) -> None:
+    """Run to the end. An error that no task has handled fails the run, unless it is `expected`."""
     loop, unhandled = ShufflingLoop(random), []
     loop.set_exception_handler(lambda _, context: unhandled.append(context))
     with _without_threads():
         try:
             loop.run_until_complete(main)
-            assert not unhandled, unhandled
+            assert all(isinstance(one.get("exception"), expected) for one in unhandled), unhandled
         finally:
             while tasks := asyncio.all_tasks(loop):
                 for task in tasks:

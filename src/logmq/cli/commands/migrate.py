@@ -174,6 +174,7 @@ async def _copy_and_compare(source: _Location, target: _Location) -> list[LostRa
         filled = _side(await target.open(stack))
         migration = Migration(opened, filled)
         await migration.begin()
+        filled.store.hold_back(lambda _: 0)  # only a broker knows which records its queues still need
         maintenance = asyncio.create_task(maintain(filled.store))
         stack.push_async_callback(_cancel, maintenance)
         size, had = await opened.size(), await filled.size()

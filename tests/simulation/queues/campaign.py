@@ -1,0 +1,167 @@
+"""The clients of a queue against a single broker that loses power, or a cluster that loses brokers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+from tests.faults.job_history import JobHistory
+from tests.simulation.disk import PowerCut, SimulatedDisk
+from tests.simulation.interleaving import scheduler
+from tests.simulation.interleaving.brokers import Cluster
+from tests.simulation.queues.clients import GROUP, TOPIC, Clients, SteppingClock
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues import job_list, queue, state_log
+from logmq.config import Config, SyncMode
+from logmq.errors import LogMQError
+from logmq.model import QUEUES_TOPIC, TopicPartition
+from logmq.storage.engine import LogStore, specs_of
+from logmq.storage.local.meta import SqliteMeta, finish_drops
+from logmq.storage.local.store import LocalStore
+from logmq.testing.faults import Faults, with_faults
+
+LOSSES = ("flipped bit", "missing file", "empty log", "missing entry")
+"""The ways in which the stored state of a queue is harmed."""
+
+_CONFIG = Config(retention_check_interval_ms=1000, checkpoint_interval_ms=3000)
+_LIFE_COUNT = 6
+
+
+@contextmanager
+def _small_limits(random: Random) -> Iterator[None]:
+    """So that snapshots are frequent and take several appends, and lists have several blocks."""
+    queue.RANDOM.seed(random.random())
+    with (
+        patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
+        patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),
+    ):
+        yield
+
+
+async def _maintain(stores: Callable[[], list[LogStore]]) -> None:
+    while True:
+        await asyncio.sleep(1)
+        for store in stores():
+            with suppress(LogMQError):
+                await store.maintain()
+
+
+class _Machine:
+    """Each life of its broker has an event loop of its own, which ends when the power is cut."""
+
+    def __init__(self, random: Random, directory: Path, loss: str | None) -> None:
+        self.clock = SteppingClock()
+        self.clients = Clients(random, self.clock, lambda: self._broker)
+        self.problems: list[str] = []
+        self._random = random
+        self._directory = directory
+        self._loss = loss
+        self._disk = SimulatedDisk(random)
+
+    def run(self) -> None:
+        for number in range(_LIFE_COUNT):
+            scheduler.run(self._live(number), self._random, expected=PowerCut)
+            self._disk = self._disk.crash()
+            self.clock.start_s = self._ended_s + 0.01
+            self.clients.history.crashes_s.append(self.clock.start_s)
+
+    async def _live(self, number: int) -> None:
+        meta, faults = SqliteMeta(self._directory, Config(sync=SyncMode("never")), self.clock), Faults()
+        await finish_drops(meta, self._disk)
+        if number == _LIFE_COUNT // 2 and self._loss is not None:
+            await self._harm(meta)
+        store = await self._open(meta)
+        self._broker = await BrokerCore.start(meta, with_faults(store, faults), _CONFIG, self.clock)
+        if not number:
+            await self.clients.prepare()
+        self.problems += [problem for report in await self._broker.queues.reports_here() for problem in report.problems]
+        tasks = [*self.clients.start(), asyncio.ensure_future(_maintain(lambda: [store]))]
+        await (self.clients.finish() if number == _LIFE_COUNT - 1 else self._disturb(faults))
+        assert all(isinstance(task.exception(), PowerCut | None) for task in tasks if task.done())
+        for task in tasks:
+            task.cancel()
+        await meta.close()
+        self._ended_s = self.clock.monotonic()
+
+    async def _open(self, meta: SqliteMeta) -> LocalStore:
+        specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
+        return LocalStore.open(self._disk, specs, _CONFIG, self.clock, lambda error: None)
+
+    async def _disturb(self, faults: Faults) -> None:
+        random = self._random
+        for _ in range(3):
+            await asyncio.sleep(random.uniform(0, 1.5))
+            faults.is_full = random.random() < 0.15
+            faults.delay_s = random.choice([0, 0, 0.02])
+            self.clock.wrong_by_ms += random.choice([0] * 12 + [-30_000, 30_000])
+        faults.is_full = False
+        self._disk.cut_after(random.randrange(1, 40))
+        with suppress(PowerCut):
+            for _ in range(500):
+                await asyncio.sleep(0.01)
+                self._disk.check_power()
+        await asyncio.sleep(0.01)  # for what the broker would still confirm
+
+    async def _harm(self, meta: SqliteMeta) -> None:
+        store = await self._open(meta)
+        if self._loss == "empty log":
+            await store.drop([TopicPartition(QUEUES_TOPIC, 0)])
+            await store.create([specs_of(topic)[0] for topic in await meta.topics() if topic.name == QUEUES_TOPIC])
+        await store.close()
+        sizes = self._disk.sizes()
+        files = [name for name in sizes if name.startswith(QUEUES_TOPIC) and name.endswith(".log") and sizes[name]]
+        last = max(files, key=_base, default="")
+        if self._loss == "flipped bit":
+            self._disk.flip(last, sizes[last] - 1 - self._random.randrange(min(100, sizes[last])), 0)
+        elif self._loss == "missing file":
+            self._disk.unlink(last)
+        elif self._loss == "missing entry":
+            await meta.change_entries("queue", {f"{GROUP} {TOPIC}": None})
+        self.clients.history.lost_state = self._loss != "missing entry"
+
+
+def _base(name: str) -> int:
+    return int(name.removesuffix(".log").partition("+")[2] or 0)
+
+
+def run_single(seed: int, directory: Path, loss: str | None = None) -> tuple[JobHistory, list[str]]:
+    """The history, and the problems that the queue reported at its starts."""
+    random = Random(seed)
+    with _small_limits(random):
+        machine = _Machine(random, directory, loss)
+        machine.run()
+    return machine.clients.history, machine.problems
+
+
+def run_cluster(seed: int, directory: Path) -> JobHistory:
+    """Brokers are stopped, or cut off and replaced while their clients go on asking them."""
+    random = Random(seed)
+    cluster = Cluster(random, directory)
+    clients = Clients(random, SteppingClock(), lambda: random.choice(cluster.servers).broker)
+
+    async def main() -> None:
+        await cluster.start()
+        await clients.prepare()
+        tasks = [
+            *clients.start(),
+            asyncio.ensure_future(_maintain(lambda: [one.broker.led for one in cluster.servers])),
+        ]
+        for _ in range(2):
+            await asyncio.sleep(random.uniform(2, 5))
+            coordinating = [one for one in cluster.servers if await one.broker.queues.reports_here()]
+            cluster.is_disturbed = True
+            victim = random.choice(coordinating * 3 + cluster.servers)
+            await cluster.replace(victim, is_killed=random.random() < 0.6)
+            await asyncio.sleep(7)
+        cluster.is_disturbed = False
+        await clients.finish()
+        assert not any(task.exception() for task in tasks if task.done())
+
+    with _small_limits(random):
+        scheduler.run(main(), random)
+    return clients.history

@@ -1,0 +1,247 @@
+"""The producers, workers and administrator of one queue. They outlive their brokers, and write a history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from random import Random
+
+from tests.faults.job_history import Ending, Handout, JobHistory
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.consuming.reading import find_records
+from logmq.broker.producing import contents
+from logmq.broker.producing.contents import Content
+from logmq.broker.queues.jobs import Ack, JobState, Outcome, TakenJob, TakeRequest
+from logmq.broker.transactions.atomic_writes import parts_of
+from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
+from logmq.model import Format, TopicPartition
+from logmq.records.job_headers import DEDUP_ID, DUE
+from logmq.storage.calls import all_stored
+
+GROUP, TOPIC, DEAD = "workers", "jobs", "dlq.jobs.workers"
+PARTITION_COUNT = 3
+LOCK_S = 3.0
+
+
+class SteppingClock:
+    """A time that goes on from one event loop to the next, and a date that can be set."""
+
+    def __init__(self) -> None:
+        self.start_s = 0.0
+        self.wrong_by_ms = 0
+        self.latest_ms = 0
+
+    def monotonic(self) -> float:
+        return self.start_s + asyncio.get_running_loop().time()
+
+    def now_ms(self) -> int:
+        now_ms = 1_800_000_000_000 + int(self.monotonic() * 1000) + self.wrong_by_ms
+        self.latest_ms = max(self.latest_ms, now_ms)
+        return now_ms
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What kind of queue a campaign has."""
+
+    kind: str
+    is_ordered: bool
+    running_max: int | None
+
+    @classmethod
+    def of(cls, random: Random) -> Plan:
+        kind = random.choice(["plain", "batch", "batch", "compacted"])
+        return cls(kind, kind != "plain" and random.random() < 0.4, random.choice([None, None, 3]))
+
+
+@asynccontextmanager
+async def attempt() -> AsyncIterator[None]:
+    """A request that may fail or get no answer."""
+    try:
+        async with asyncio.timeout(4):
+            yield
+    except (LogMQError, TimeoutError):
+        await asyncio.sleep(0.1)
+
+
+class Clients:
+    def __init__(self, random: Random, clock: SteppingClock, choose: Callable[[], BrokerCore]) -> None:
+        self.plan = Plan.of(random)
+        self.history = JobHistory(self.plan.running_max)
+        self.is_calm = False
+        """Whether the clients only finish what is left."""
+        self._random = random
+        self._clock = clock
+        self._choose = choose
+        self._count = 0
+        self._due_ms: dict[bytes, int] = {}
+        self._in_hand: dict[str, list[tuple[TakenJob, Handout]]] = {}
+        """The jobs that each worker has yet to acknowledge."""
+
+    async def prepare(self) -> None:
+        broker, plan = self._choose(), self.plan
+        overrides = {"retention.ms": "2s", "segment.ms": "1s"}
+        if plan.kind == "compacted":
+            overrides |= {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}
+        format = Format.PLAIN if plan.kind == "plain" else Format.BATCH
+        await broker.topics.create(TOPIC, format=format, partition_count=PARTITION_COUNT, overrides=overrides)
+        settings = {
+            "share.auto.offset.reset": "latest",  # so that a queue that starts again as a new one skips jobs
+            "share.record.lock.duration.ms": f"{LOCK_S}s",
+            "share.delivery.count.limit": "4",
+            "queue.backoff.ms": "200ms",
+            "queue.deduplication.window.ms": "30d",
+            "queue.key.order": str(plan.is_ordered),
+            "queue.max.in.progress": str(plan.running_max),
+        }
+        await broker.groups.settings.alter(GROUP, settings)
+        await broker.queues.open(GROUP, TOPIC)
+        await asyncio.sleep(1)
+
+    def start(self) -> list[asyncio.Task[None]]:
+        producers = [self._produce(index) for index in range(PARTITION_COUNT)]
+        workers = [self._work(f"worker-{number}") for number in range(5)]
+        return [asyncio.ensure_future(one) for one in (*producers, *workers, self._administer())]
+
+    # -- producers ---------------------------------------------------------------------------------------------------
+
+    async def _produce(self, index: int) -> None:
+        partition, random = TopicPartition(TOPIC, index), self._random
+        while not self.is_calm:
+            await asyncio.sleep(random.uniform(0, 1.0 if self.plan.is_ordered or self.plan.running_max else 0.4))
+            given = [self._new_job(index) for _ in range(random.choice([1, 1, 4]))]
+            async with attempt():
+                if self.plan.kind != "plain" and random.random() < 0.05:
+                    await self._abort(partition, given)
+                    continue
+                await self._store(partition, given)
+                self.history.sent += [one.value for one in given]
+                for one in given if self.plan.is_ordered else ():
+                    self.history.by_key[one.key].append(one.value)
+                for one in [one for one in given if DEDUP_ID in dict(one.headers)]:
+                    self.history.forbidden.add(one.value + b" again")
+                    await self._store(partition, [Content(one.value + b" again", one.key, one.headers)])
+
+    def _new_job(self, index: int) -> Content:
+        self._count += 1
+        value, random, headers = b"job %d" % self._count, self._random, []
+        if self.plan.kind == "plain":
+            return Content(value)
+        if random.random() < 0.2:
+            self._due_ms[value] = self._clock.now_ms() + random.randrange(8000)
+            headers.append((DUE, b"%d" % self._due_ms[value]))
+        if random.random() < 0.2:
+            headers.append((DEDUP_ID, value))
+        return Content(value, b"%d/%d" % (index, random.randrange(6)), tuple(headers))
+
+    async def _store(self, partition: TopicPartition, given: list[Content]) -> None:
+        broker = self._choose()
+        append = contents.append_of(await broker.topics.find(TOPIC), partition, given, self._clock.now_ms())
+        all_stored(await broker.records.append([append]))
+
+    async def _abort(self, partition: TopicPartition, given: list[Content]) -> None:
+        self.history.forbidden.update(one.value for one in given)
+        broker, id = self._choose(), f"producer-{partition.index}"
+        append = contents.append_of(await broker.topics.find(TOPIC), partition, given, self._clock.now_ms())
+        await broker.transactions.coordinators.open()
+        producer = await broker.transactions.begin(id, 3000)
+        last = await broker.transactions.take_part(id, producer, [partition], adds=True)
+        all_stored(await broker.records.append(parts_of(append, producer, last)))
+        await broker.transactions.end(id, producer, commit=False)
+
+    # -- workers -----------------------------------------------------------------------------------------------------
+
+    async def _work(self, name: str) -> None:
+        random, broker, in_hand = self._random, self._choose(), self._in_hand.setdefault(name, [])
+        while True:
+            if self.is_calm or random.random() < 0.3:  # otherwise it stays with its broker, even if that was replaced
+                broker = self._choose()
+            async with attempt():
+                if not in_hand:
+                    await self._take(broker, name)
+                while in_hand:
+                    await self._handle(self._choose(), name, *in_hand.pop())
+
+    async def _take(self, broker: BrokerCore, name: str) -> None:
+        asked_s = self._clock.monotonic()
+        if self._random.random() < 0.3:
+            jobs = list(filter(None, [await broker.queues.singly.take(GROUP, TOPIC, name)]))
+        else:
+            request = TakeRequest({TOPIC: None}, name, self._random.choice([1, 3, 8]), 500)
+            jobs = [job for taken in await broker.queues.take(GROUP, request) for job in taken.jobs()]
+        self._clock.now_ms()
+        for job in jobs:
+            is_early = self._due_ms.get(job.record.value, 0) > self._clock.latest_ms
+            handout = Handout(
+                job.record.value, job.attempt, asked_s, self._clock.monotonic(), asked_s + LOCK_S, is_early
+            )
+            self.history.handouts.append(handout)
+            self._in_hand[name].append((job, handout))
+
+    async def _handle(self, broker: BrokerCore, name: str, job: TakenJob, handout: Handout) -> None:
+        actions = {"done": 60, "retry": 15, "reject": 10, "return": 4, "extend": 4, "die": 4, "stall": 1}
+        (action,) = ["done"] if self.is_calm else self._random.choices(list(actions), list(actions.values()))
+        await asyncio.sleep(LOCK_S + 0.5 if action == "stall" else self._random.uniform(0, 0.05))
+        if action == "die":
+            return
+        if action == "extend":
+            await self._acknowledge(broker, name, job, Outcome.EXTEND)
+        handout.held_until_s = min(handout.held_until_s, self._clock.monotonic())
+        if action in {"retry", "return"}:
+            await self._acknowledge(broker, name, job, Outcome[action.upper()])
+            return
+        ending = Ending(handout.value, "reject" if action == "reject" else "done", job.attempt, self._clock.monotonic())
+        self.history.endings.append(ending)
+        try:
+            if ending.kind == "done":
+                await broker.queues.singly.done(GROUP, TOPIC, job.receipt)
+            else:
+                await self._acknowledge(broker, name, job, Outcome.REJECT)
+        except (LockLost, UnknownJob, JobFinished):
+            self.history.endings.remove(ending)
+        else:
+            ending.confirmed_s = self._clock.monotonic()
+
+    async def _acknowledge(self, broker: BrokerCore, name: str, job: TakenJob, outcome: Outcome) -> None:
+        partition, offset, token = job.receipt
+        (error,) = await broker.queues.acknowledge(GROUP, name, [Ack(TOPIC, partition, [offset], outcome, token)])
+        if error is not None:
+            raise error
+
+    # -- the administrator -------------------------------------------------------------------------------------------
+
+    async def _administer(self) -> None:
+        while not self.is_calm and not self.plan.is_ordered:  # both would change the order
+            await asyncio.sleep(self._random.uniform(0, 1))
+            async with attempt():
+                queues, state = self._choose().queues, self._random.choice([JobState.DEAD, JobState.DELAYED])
+                if jobs := [job for job in await queues.jobs(GROUP, TOPIC, state) if job.record is not None]:
+                    job = self._random.choice(jobs)
+                    if state is JobState.DEAD:
+                        self.history.sent_back[job.record.value].append(self._clock.monotonic())
+                        await queues.retry(GROUP, TOPIC, [job.id], [state])
+                        continue
+                    ending = Ending(job.record.value, "cancel", float("inf"), self._clock.monotonic())
+                    self.history.endings.append(ending)
+                    await queues.cancel(GROUP, TOPIC, [job.id], [state])
+                    ending.confirmed_s = self._clock.monotonic()
+
+    async def finish(self) -> None:
+        """Wait until the workers have emptied the queue, and read the dead letters."""
+        self.is_calm, quiet_count = True, 0
+        for _ in range(600):
+            await asyncio.sleep(1)
+            report = None
+            async with attempt():
+                (report,) = await self._choose().queues.reports(GROUP)
+            is_quiet = report is not None and not (report.ready or report.delayed or report.running)
+            if (quiet_count := quiet_count + 1 if is_quiet else 0) > 6:
+                break
+        else:
+            raise AssertionError(f"the queue is stuck: {report}")
+        with suppress(UnknownTopic):
+            letters = await find_records(self._choose(), TopicPartition(DEAD, 0), 0, 1 << 30, 1 << 30)
+            self.history.dead_letters = [letter.value for letter in letters.records]

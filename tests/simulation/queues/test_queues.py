@@ -1,0 +1,148 @@
+"""G10 under power cuts, a full disk, a stepping clock, lost state and failovers; and planted bugs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from tests.simulation.queues.campaign import LOSSES, run_cluster, run_single
+from tests.simulation.seeds import more_at_length
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues import dead_letters, state_log
+from logmq.broker.queues.coordinator import QueueCoordinator
+from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.registry import QueueRegistry
+from logmq.broker.queues.state import QueueState, Scanned
+from logmq.broker.queues.state_log import StateLog
+
+Patch = pytest.MonkeyPatch
+
+
+@pytest.mark.parametrize("seed", more_at_length(3, 300))
+def test_power_cuts_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed: int) -> None:
+    """Nor do they start a job early, break the order of a key or a limit, or make a dead letter twice."""
+    history, _ = run_single(seed, tmp_path)
+    assert history.anomalies() == []
+    assert len(history.sent) > 30
+
+
+@pytest.mark.parametrize("seed", more_at_length(len(LOSSES), 120))
+def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> None:
+    """And it is reported. If only the queue's entry in Meta is lost, nothing is repeated either."""
+    history, problems = run_single(seed, tmp_path, LOSSES[seed % len(LOSSES)])
+    assert history.anomalies() == []
+    assert any("may run again" in problem for problem in problems) == history.lost_state
+
+
+@pytest.mark.parametrize("seed", more_at_length(1, 100))
+def test_failovers_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed: int) -> None:
+    """Even if workers go on asking a coordinator that has been replaced."""
+    history = run_cluster(seed, tmp_path)
+    assert history.anomalies() == []
+    assert len(history.sent) > 30
+
+
+# -- planted bugs ------------------------------------------------------------------------------------------------------
+
+
+def confirmed_before_it_is_stored(patch: Patch) -> None:
+    async def flush(self: StateLog) -> None:
+        if len(self.queues) == 1 and next(iter(self.queues.values())).partitions[0].cursor:
+            return
+        await original(self)
+
+    original = StateLog.flush
+    patch.setattr(StateLog, "flush", flush)
+
+
+def dead_letters_without_a_producer(patch: Patch) -> None:
+    patch.setattr(dead_letters, "ProducerBatch", lambda *_: None)
+
+
+def a_snapshot_without_delayed_jobs(patch: Patch) -> None:
+    def snapshot(self: QueueState) -> Any:
+        return [replace(row, delayed=b"") if isinstance(row, Scanned) else row for row in original(self)]
+
+    original = QueueState.snapshot
+    patch.setattr(QueueState, "snapshot", snapshot)
+
+
+def half_a_snapshot_counts(patch: Patch) -> None:
+    async def load(self: StateLog) -> None:
+        async for data in state_log.read_rows(self._store, self._partition):
+            if isinstance(row := state_log.decode_row(data), state_log.SnapshotStart):
+                self.queues.clear()
+            elif not isinstance(row, state_log.SnapshotEnd):
+                state_log._apply(self.queues, row)
+
+    patch.setattr(StateLog, "load", load)
+
+
+def retention_does_not_wait(patch: Patch) -> None:
+    patch.setattr(QueueRegistry, "held_from", lambda *_: None)
+
+
+def keys_in_any_order(patch: Patch) -> None:
+    patch.setattr(KeyOrder, "add", lambda *_: None)
+
+
+def lost_state_starts_at_the_end(patch: Patch) -> None:
+    async def start_again(self: QueueCoordinator, group: str, topic: str, old: Any, registration: Any) -> Any:
+        partitions = self._broker.topics.get(topic).partitions()
+        ends = {one.index: self._broker.records.bounds(one).high_watermark for one in partitions}
+        return await original(self, group, topic, old, replace(registration, starts=ends))
+
+    original = QueueCoordinator._start_again
+    patch.setattr(QueueCoordinator, "_start_again", start_again)
+
+
+def no_commit_before_a_take(patch: Patch) -> None:
+    patch.setattr(BrokerCore, "alone", True)
+
+
+def power_cuts(seed: int, directory: Path) -> list[str]:
+    return run_single(seed, directory)[0].anomalies()
+
+
+def empty_log(seed: int, directory: Path) -> list[str]:
+    return run_single(seed, directory, "empty log")[0].anomalies()
+
+
+def failovers(seed: int, directory: Path) -> list[str]:
+    return run_cluster(seed, directory).anomalies()
+
+
+PLANTED = [
+    (confirmed_before_it_is_stored, power_cuts, "repeated", 0),
+    (dead_letters_without_a_producer, power_cuts, "dead twice", 5),
+    (a_snapshot_without_delayed_jobs, power_cuts, "skipped", 1),
+    (half_a_snapshot_counts, power_cuts, ("skipped", "repeated"), 1),
+    (retention_does_not_wait, power_cuts, "skipped", 0),
+    (keys_in_any_order, power_cuts, "out of order", 1),
+    (lost_state_starts_at_the_end, empty_log, "skipped", 0),
+    (no_commit_before_a_take, failovers, ("repeated", "held twice"), 0),
+]
+
+
+@pytest.mark.parametrize(
+    ("plant", "campaign", "anomaly", "first_seed"), PLANTED, ids=[one[0].__name__ for one in PLANTED]
+)
+def test_the_campaign_finds_a_planted_bug(
+    tmp_path: Path,
+    monkeypatch: Patch,
+    plant: Callable[[Patch], None],
+    campaign: Callable[[int, Path], list[str]],
+    anomaly: str | tuple[str, ...],
+    first_seed: int,
+) -> None:
+    """Each starts with a seed that is known to show it."""
+    plant(monkeypatch)
+    for seed in range(first_seed, first_seed + 40):
+        (directory := tmp_path / str(seed)).mkdir()
+        if any(one.startswith(anomaly) for one in campaign(seed, directory)):
+            return
+    pytest.fail("no seed has shown it")

@@ -79,6 +79,7 @@ class BrokerCore:
         """The consumer groups that this broker coordinates."""
         self.queue_registry = queue_registry
         """Which groups have queues, and for which topics."""
+        groups.queue_host = self
         self.cluster = cluster
         """Which brokers there are, and who leads what."""
         self._routed = cluster.routed

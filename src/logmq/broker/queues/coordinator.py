@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from logmq.broker.groups.reports import SHARE
 from logmq.broker.queues.jobs import Ack, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue, QueueContext
 from logmq.broker.queues.registry import Registration
@@ -34,9 +35,6 @@ from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 from logmq.turns import in_turns, uninterrupted
-
-SHARE = "share"
-"""The type of a group that has queues."""
 
 
 class QueueCoordinator:

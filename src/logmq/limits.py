@@ -60,6 +60,10 @@ QUEUE_READ_AHEAD_COUNT = 100_000
 QUEUE_CACHE_SIZE = 8 * MIB
 """Bytes of messages that all queues together keep, so that workers who take one job each do not read a chunk each."""
 
+QUEUE_POSITIONS_COUNT = 2_000_000
+"""Records of large batches whose positions all queues together keep, at 4 bytes each. Delayed jobs become due in any
+order, and finding a record in a batch of a megabyte takes ten times as long as reading the batch."""
+
 QUEUE_LOG_SIZE_MIN = 4 * MIB
 """Bytes of changes to queues after which a snapshot may be written. Loading them takes about a third of a second."""
 
@@ -720,8 +724,8 @@ CLUSTER_READ_AHEAD = 4
 
 # -- requests between brokers ------------------------------------------------------------------------------------------
 
-PEER_HEADER_SIZE_MAX = 16 * MIB
-"""Bytes of a message's header, which may hold the bounds or groups of all partitions."""
+PEER_HEADER_SIZE_MAX = 512 * MIB
+"""Bytes of a message's header, which may hold the groups of all partitions, or a job with the largest message."""
 
 PEER_BODY_SIZE_MAX = 512 * MIB
 """Bytes of a message's body: all records of one append or read."""

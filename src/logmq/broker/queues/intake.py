@@ -31,7 +31,7 @@ _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
 """A queue without workers reads its topic this often at most, rather than after every commit."""
 _INLINE_COUNT_MAX = 500
-"""Compressed records that are examined on the event loop."""
+"""Records that are decoded on the event loop, in some 5 ms."""
 _KEYS_AT_ONCE = 2_000
 
 
@@ -78,6 +78,14 @@ def _examine(window: Window, cursor: int, *, needs_keys: bool) -> list[_Run | _M
         except (MalformedRecord, CannotDecompress) as error:
             found.append(UnreadableBatch(header.base_offset, header.next_offset, str(error)))
     return found
+
+
+def _takes_long(window: Window, *, needs_keys: bool) -> bool:
+    """Whether `_examine` may have to decode or decompress so many records that other clients would notice."""
+    if sum([header.record_count for _, header in window.headers]) <= _INLINE_COUNT_MAX:
+        return False
+    is_compressed = any(header.compression for _, header in window.headers)
+    return needs_keys or is_compressed or may_have_job_headers(window.chunk.data)
 
 
 def _has_job_headers(header: BatchHeader, batch: bytes) -> bool:
@@ -327,7 +335,7 @@ class Intake:
             queue.log.change(Scanned(self._state.number, index, end))
             return
         needs_keys = order is not None
-        if sum([header.record_count for _, header in window.headers if header.compression]) > _INLINE_COUNT_MAX:
+        if _takes_long(window, needs_keys=needs_keys):
             found = await asyncio.to_thread(_examine, window, cursor, needs_keys=needs_keys)
         else:
             found = _examine(window, cursor, needs_keys=needs_keys)

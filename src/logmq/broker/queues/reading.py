@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from logmq.broker.queues.jobs import records_of
 from logmq.errors import Damaged, OffsetOutOfRange
-from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, READ_SIZE
+from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
@@ -28,6 +28,7 @@ from logmq.storage.engine import Chunk
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
 
+_LARGE_COUNT = 200
 _READ_SIZE_MIN = 16 * KIB
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
@@ -49,12 +50,35 @@ class Selection(Struct):
         self.found += offsets
 
 
+class Positions:
+    """The positions of the records in the large batches that were split last."""
+
+    def __init__(self) -> None:
+        self._by_header: dict[BatchHeader, array[int]] = {}
+        """A header has the offset, the size and the checksum of its batch. The least recently used one comes first."""
+        self._count = 0
+
+    def of(self, header: BatchHeader, body: bytes) -> array[int]:
+        """See `record_positions`."""
+        positions = self._by_header.pop(header, None)
+        if positions is None:
+            positions = array("I", record_positions(body, header.record_count))
+            if len(positions) < _LARGE_COUNT:
+                return positions
+            self._count += len(positions)
+        self._by_header[header] = positions
+        while self._count > QUEUE_POSITIONS_COUNT:
+            self._count -= len(self._by_header.pop(next(iter(self._by_header))))
+        return positions
+
+
 class Window:
     """A chunk, and the offsets at which its frames or batches start."""
 
-    __slots__ = ("_splits", "chunk", "headers", "is_plain", "offsets", "size")
+    __slots__ = ("_positions", "_splits", "chunk", "headers", "is_plain", "offsets", "size")
 
-    def __init__(self, topic: TopicMetadata, chunk: Chunk) -> None:
+    def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
+        self._positions = positions
         self.chunk = chunk
         self.size = len(chunk.data)
         self.is_plain = chunk.is_plain(topic)
@@ -138,8 +162,9 @@ class Window:
         split = self._splits.get(number)
         if split is None:
             position, header = self.headers[number]
-            body = self.chunk.data[position + HEADER_SIZE : position + header.size]
-            split = _Split(header, decompress(header.compression, body, DECOMPRESSED_SIZE_MAX))
+            stored = self.chunk.data[position + HEADER_SIZE : position + header.size]
+            body = decompress(header.compression, stored, DECOMPRESSED_SIZE_MAX)
+            split = _Split(header, body, self._positions.of(header, body))
             self._splits = {number: split}  # only the last one, since a batch can expand a thousandfold
             self.size = len(self.chunk.data) + len(split.body)
         return split
@@ -150,11 +175,11 @@ class _Split:
 
     __slots__ = ("body", "header", "offsets", "positions")
 
-    def __init__(self, header: BatchHeader, body: bytes) -> None:
+    def __init__(self, header: BatchHeader, body: bytes, positions: Sequence[int]) -> None:
         """Raises: MalformedRecord."""
         self.header = header
         self.body = body
-        self.positions = array("I", record_positions(body, header.record_count))
+        self.positions = positions
         self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
         if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
             self.offsets = [header.base_offset + _offset_delta(body, position) for position in self.positions[:-1]]
@@ -201,6 +226,7 @@ class JobReader:
     def __init__(self, broker: BrokerCore) -> None:
         self._broker = broker
         self._records = broker.records
+        self._positions = Positions()
         self._windows: dict[_Source, list[Window]] = {}
         """For each partition, the windows in the order of their offsets."""
         self._sizes: dict[Window, tuple[_Source, int]] = {}
@@ -213,7 +239,7 @@ class JobReader:
         chunk = self._records.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
         if chunk is None:
             chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
-        return Window(topic, chunk)
+        return Window(topic, chunk, self._positions)
 
     async def select(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection:
         """The messages at ascending offsets, up to about `size_max` bytes. Raises: UnknownTopic, Unavailable."""

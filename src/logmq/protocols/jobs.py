@@ -59,16 +59,21 @@ async def take_for(broker: BrokerCore, session: Session, group: str, request: Ta
     try:
         require_work(session.access, group, request.topics)
     except NotAuthorized:
-        await give_back(broker, group, taken)
+        await give_back(broker, group, returns_of(taken))
         raise
     return taken
 
 
-async def give_back(broker: BrokerCore, group: str, taken: Sequence[Taken]) -> None:
+async def give_back(broker: BrokerCore, group: str, returns: Sequence[Ack]) -> None:
     """Make jobs ready again that never reached their worker. If that fails, they come back when their locks expire."""
-    if acks := [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]:
+    if returns:
         with suppress(LogMQError):
-            await broker.queues.acknowledge(group, "", acks)
+            await broker.queues.acknowledge(group, "", returns)
+
+
+def returns_of(taken: Iterable[Taken]) -> list[Ack]:
+    """The acknowledgements that give these jobs back."""
+    return [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]
 
 
 def ack_of(topic: str, receipt: Receipt, outcome: Outcome, duration_ms: int | None = None, reason: str = "") -> Ack:

@@ -150,7 +150,7 @@ def test_every_request_is_answered() -> None:
     """Each kind of request is handled either by the connection itself or by exactly one of the tables."""
     own = {
         requests.ProduceMessages, requests.Consume, requests.ConsumeEdge, requests.ConsumeMany, requests.Follow,
-        requests.Quit, requests.Blank, requests.Invalid,
+        requests.Send, requests.Take, requests.Done, requests.Quit, requests.Blank, requests.Invalid,
     }  # fmt: skip
     assert own | set(handlers.IMMEDIATE) | set(handlers.AWAITED) == REQUESTS
     assert not set(handlers.IMMEDIATE) & set(handlers.AWAITED)
@@ -197,11 +197,12 @@ def test_the_page_has_the_limits() -> None:
     assert f"{COMMAND_LINE_SIZE_MAX:,} bytes" in page and f"{CONSUME_COUNT_MAX:,}" in page
 
 
-async def test_the_page_is_what_happens() -> None:
+async def test_the_page_is_what_happens(monkeypatch: pytest.MonkeyPatch) -> None:
     """The conversations on the page, held in order with one broker, get the answers that it shows.
 
     There, `...` stands for any text.
     """
+    monkeypatch.setattr("logmq.broker.queues.queue.RANDOM.randrange", lambda *_: 0x5F3A9C01D1)  # for the receipts
     broker = await start_broker()
     session, other = Session(broker), Session(broker)
     blocks = re.findall(r"```text\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)

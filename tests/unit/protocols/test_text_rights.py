@@ -53,6 +53,7 @@ async def broker(tmp_path: Path) -> AsyncIterator[AdminSession]:
         yield session
 
 
+WORK = ["read group:mailers", "read topic:orders"]
 COMMANDS = {
     "PRODUCE": ("PRODUCE orders two\n", ["write topic:orders"]),
     "CONSUME": ("CONSUME orders 0\n", ["read topic:orders"]),
@@ -65,6 +66,10 @@ COMMANDS = {
     "COMMITTED": ("COMMITTED billing orders\n", ["describe group:billing", "describe topic:orders"]),
     "GROUP": ("GROUP billing\n", ["describe group:billing"]),
     "FORGET": ("FORGET billing\n", ["delete group:billing"]),
+    "SEND": ("SEND orders -- two\n", ["write topic:orders"]),
+    "TAKE": ("TAKE mailers orders\n", WORK),
+    "CANCEL": ("CANCEL mailers orders 0-0\n", WORK),
+    **{name: (f"{name} mailers orders 0-0-1\n", WORK) for name in ("DONE", "RETRY", "REJECT", "EXTEND")},
     "ACLS": ("ACLS\n", ["describe cluster"]),
     "USERS": ("USERS\n", ["describe cluster"]),
     "ADDUSER": ("ADDUSER bob user staple-battery\n", ["alter cluster"]),
@@ -95,7 +100,8 @@ async def test_a_command_needs_what_the_table_says(broker: AdminSession, name: s
         assert answer.startswith(f"ERR NOT_AUTHORIZED User:alice may not {operation} {resource}"), right
         await broker.context.security.rules.remove([EVERY_RULE])
     await broker.allow(*[f"allow alice {right}" for right in rights])
-    assert not (await client.say(line))[0].startswith("ERR")
+    answer = (await client.say(line))[0]
+    assert answer.startswith("ERR UNKNOWN_GROUP") if "0-0-1" in line else not answer.startswith("ERR")
 
 
 async def test_a_refusal_does_not_tell_what_exists(broker: AdminSession) -> None:

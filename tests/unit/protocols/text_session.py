@@ -20,7 +20,7 @@ CONFIG = Config(connection_queue_size_bytes=4 << 20)
 
 REQUESTS = {
     each for each in vars(requests).values() if isinstance(each, type) and issubclass(each, requests.Request)
-} - {requests.Request}
+} - {requests.Request, requests.QueueRequest}
 """Every kind of request."""
 
 

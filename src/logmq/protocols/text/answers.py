@@ -2,9 +2,9 @@
 
     OK 208                      MESSAGE 208 11 hello-world           ERR UNKNOWN_TOPIC there is no topic 'x'; ...
 
-Every answer line begins with a word that names its kind. Only a MESSAGE can span several lines, when its payload
-contains newlines; its length tells where it ends. All functions are pure, and those on the hot path build many lines in
-one operation.
+Every answer line begins with a word that names its kind. Only a MESSAGE or a JOB can span several lines, when its
+payload contains newlines; its length tells where it ends. All functions are pure, and those on the hot path build many
+lines in one operation.
 """
 
 from __future__ import annotations
@@ -117,6 +117,7 @@ CODES: Mapping[type[LogMQError], str] = {
     text.BadCount: "BAD_COUNT",
     text.BadLength: "BAD_LENGTH",
     text.BadTime: "BAD_TIME",
+    text.BadDuration: "BAD_TIME",
     text.LineTooLong: "LINE_TOO_LONG",
     text.MessageLineTooLong: "MESSAGE_TOO_LARGE",
     text.MissingNewline: "MISSING_NEWLINE",
@@ -130,6 +131,8 @@ CODES: Mapping[type[LogMQError], str] = {
 
 Errors that never leave a storage engine have none of their own.
 """
+
+UNEXPECTED = LogMQError("unexpected error in the broker; see its log for details")
 
 OK = b"OK\n"
 PONG = b"PONG\n"

@@ -1,13 +1,13 @@
 """Audits the text protocol: each command that changes something for others, and refusals.
 
-`accounts.authenticate` audits successful logins, and the connection refused PRODUCE lines.
+`accounts.authenticate` audits successful logins, and the connection refused PRODUCE, SEND and DONE lines.
 """
 
 from __future__ import annotations
 
 from logmq.errors import AuthenticationFailed, LogMQError, NotAuthorized, TooManyLogins
 from logmq.protocols.text.commands import command_of
-from logmq.protocols.text.requests import AddToken, Authenticate, ChangeRule, DropToken, Request
+from logmq.protocols.text.requests import AddToken, Authenticate, Cancel, ChangeRule, DropToken, Request
 from logmq.security.audit import ActorBefore, Audit
 from logmq.security.principals import Principal
 from logmq.security.session import Session
@@ -33,11 +33,13 @@ def audit_refused(audit: Audit, session: Session, request: Request, error: LogMQ
 
 
 def _target(request: Request) -> str | None:
-    """The rule, token, topic, group or user that a request changes."""
+    """The rule, token, job, topic, group or user that a request changes."""
     match request:
         case ChangeRule(rule, removes):
             return f"{'remove' if removes else 'add'} {rule}"
         case AddToken() | DropToken():
             return f"{request.user}/{request.name}"
+        case Cancel(group, topic, job):
+            return f"{group}/{topic} {job}"
         case _:
             return next((getattr(request, name) for name in ("topic", "group", "user") if hasattr(request, name)), None)

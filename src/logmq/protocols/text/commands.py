@@ -7,6 +7,7 @@ of its line, unchanged. The bytes of a WRITE follow its line.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from operator import call
 from typing import Any, TypeAlias
 
@@ -14,8 +15,8 @@ from msgspec import Struct
 
 from logmq.errors import LogMQError
 from logmq.limits import PARTITION_COUNT_MAX
-from logmq.model import TopicPartition
 from logmq.protocols.rights import Rights, needs
+from logmq.protocols.text import job_arguments
 from logmq.protocols.text.arguments import (
     parse_count,
     parse_expiry,
@@ -37,6 +38,7 @@ from logmq.protocols.text.requests import (
     AddToken,
     AddUser,
     AlterTopic,
+    AnnouncedWrite,
     Authenticate,
     ChangeRule,
     Commit,
@@ -69,14 +71,6 @@ from logmq.protocols.text.requests import (
 from logmq.security.access import Access
 from logmq.security.acl import CLUSTER_NAME, ResourceType, parse_rule
 
-
-class AnnouncedWrite(Struct, frozen=True):
-    """A WRITE line. `length` bytes and a newline follow; they are skipped if `target` is an error."""
-
-    target: TopicPartition | LogMQError
-    length: int
-
-
 Parsed: TypeAlias = Request | AnnouncedWrite
 
 
@@ -91,7 +85,8 @@ class Command(Struct, frozen=True):
     parse: Callable[[bytes], Parsed]
     rights: Rights
     """The required ones are checked before anything else, so that answers do not reveal what exists. Handlers check the
-    others. Those of PRODUCE are checked for each partition, since some lines of a run may be stored."""
+    others. Those of PRODUCE are checked for each partition, since some lines of a run may be stored; SEND and DONE,
+    which also overlap, check theirs as they start."""
     action: str | None = None
     """Its name in the audit log, if it changes something for others."""
 
@@ -136,6 +131,7 @@ def parse_line(line: bytes) -> Parsed:
 
 
 _TARGET = "<topic>[/<partition>]"
+_RECEIPT = "<group> <topic> <receipt>"
 _START = "<offset|earliest|latest>"
 
 
@@ -241,6 +237,20 @@ def _usage(name: str) -> str:
     return COMMANDS[name.encode()].usage
 
 
+def _job_command(
+    name: str,
+    arguments: str,
+    effect: str,
+    answers: str,
+    example: str,
+    parse: Callable[[str, bytes], Parsed],
+    rights: Rights = needs("read group", "read topic"),  # noqa: B008 - it is immutable
+    action: str | None = None,
+) -> Command:
+    """The row of a command whose parser is in `job_arguments.py`."""
+    return Command(name, arguments, effect, answers, example, partial(parse, f"{name} {arguments}"), rights, action)
+
+
 _SETTING_COUNT_MAX = 48
 """Words allowed after the topic of a CREATE or ALTER; there are fewer settings."""
 
@@ -259,6 +269,27 @@ _TABLE = (
         "keeps reading as messages arrive, until a line is sent (an empty one will do)",
         "MESSAGE lines, then END <next offset>", "FOLLOW greetings earliest",
         _words(Follow, topic=parse_partition, offset=parse_start), needs("read topic")),
+    _job_command("SEND",
+        f"{_TARGET} [delay=<duration>] [due=<time>] [key=<key>] [dedup=<id>] <-- message|length=<length>>",
+        "appends a job with options: the rest of the line after --, or the <length> bytes that follow this line",
+        "OK <job>", "SEND emails delay=1h -- goodbye", job_arguments.parse_send,
+        needs("write topic", remark="and create to make it")),
+    _job_command("TAKE",
+        "<group> <topic> [wait=<duration>] [count=<count>] [lock=<duration>] [worker=<name>] [encoding=base64]",
+        "takes a job from a queue and locks it, or up to <count> jobs",
+        "JOB <receipt> <attempt> <length> <payload> or NONE; with a count, that many JOB lines, then END <count>",
+        "TAKE mailers emails wait=30s", job_arguments.parse_take),
+    _job_command("DONE", _RECEIPT, "finishes a job", "OK", "DONE mailers emails 0-0-5f3a9c01d2",
+        job_arguments.parse_done),
+    _job_command("RETRY", f"{_RECEIPT} [delay=<duration>] [-- <reason>]",
+        "reports that a job failed; it runs again after the delay or the group's back-off",
+        "OK", "RETRY mailers emails 0-1-5f3a9c01d3 delay=10m -- the server is busy", job_arguments.parse_retry),
+    _job_command("REJECT", f"{_RECEIPT} [-- <reason>]", "makes a job a dead letter",
+        "OK", "REJECT mailers emails 0-2-5f3a9c01d3 -- no such address", job_arguments.parse_reject),
+    _job_command("EXTEND", f"{_RECEIPT} [lock=<duration>]", "starts the lock of a running job again",
+        "OK", "EXTEND mailers emails 0-0-5f3a9c01d2 lock=5m", job_arguments.parse_extend),
+    _job_command("CANCEL", "<group> <topic> <job>", "drops a job that is not running",
+        "OK", "CANCEL mailers emails 0-3", job_arguments.parse_cancel, action="jobs.cancel"),
     Command("CREATE", "<topic> [<partitions>] [<setting>=<value> ...]", "creates a topic",
         "OK", "CREATE orders 3 retention.ms=7d",
         _create, needs(remark="create topic, or create cluster"), "topic.create"),

@@ -5,22 +5,25 @@
 Appends overlap: runs of PRODUCE lines go to the broker back to back and are answered as they are committed. A chunk
 that is a single PRODUCE line is gathered with those of other clients (gathering.py) if the connection is idle. Any
 other request waits until all appends before it are answered, so that a client reads what it has written, and blocks
-the requests after it until it is answered itself.
+the requests after it until it is answered itself. The exceptions are SEND, which overlaps like PRODUCE, and DONE, which
+overlaps with earlier DONE lines.
 
 While requests are blocked (by a task, a full queue, or a client that does not read its answers), the transport is not
-read. So one chunk, one message and the queue bound what is kept for a client.
+read. So one chunk, one message and the queue bound what is kept for a client. During a TAKE it is read a little
+further, to notice when the client goes away.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from enum import Enum
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.producing.partitioner import Partitioner
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, NotAuthorized
@@ -32,12 +35,12 @@ from logmq.limits import (
     LOGIN_TIME_MAX_S,
     READ_SIZE,
 )
-from logmq.protocols.client_identity import session_of
+from logmq.protocols.client_identity import client_name, session_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.ingest import ClientOrigin, ProducedValues, produce_values, produce_values_nowait
 from logmq.protocols.text import producing
 from logmq.protocols.text.accounts import BEFORE_LOGIN, not_authenticated
-from logmq.protocols.text.answers import BYE, code_of, error_line
+from logmq.protocols.text.answers import BYE, UNEXPECTED, code_of, error_line
 from logmq.protocols.text.auditing import audit_done, audit_refused
 from logmq.protocols.text.commands import check_rights
 from logmq.protocols.text.context import TextContext
@@ -55,15 +58,21 @@ from logmq.protocols.text.requests import (
     Consume,
     ConsumeEdge,
     ConsumeMany,
+    Done,
     Follow,
     Invalid,
     ProduceMessages,
     Quit,
     Request,
+    Send,
+    Take,
 )
-from logmq.security.access import Operation, ResourceType
+from logmq.security.access import Access, Operation, ResourceType
 from logmq.security.security import Security
 from logmq.security.session import Session
+
+if TYPE_CHECKING:
+    from logmq.protocols.text.working import Worker
 
 _log = logging.getLogger(__name__)
 
@@ -74,7 +83,11 @@ hold a hundred thousand."""
 _UPLOAD_RATE_MIN = 64 * KIB
 """Each time this many bytes of an unfinished message have arrived, its deadline moves by a second."""
 
-_UNEXPECTED = LogMQError("unexpected error in the broker; see its log for details")
+_PARTITIONER = Partitioner()
+"""Shared, so that clients that connect for a single SEND do not all choose the same partition."""
+
+_READ_AHEAD_SIZE = 64 * KIB
+"""Bytes that a client may send after a TAKE before the transport is no longer read."""
 
 
 class _Ending(Enum):
@@ -96,7 +109,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     __slots__ = (
         "_begun_count", "_broker", "_clock", "_config", "_cursor", "_ending", "_failed_logins", "_following",
         "_gatherer", "_held", "_in_flight", "_origin", "_output", "_parser", "_prepared", "_reading_loop", "_security",
-        "_session", "_task",
+        "_session", "_taking", "_task", "_worker",
     )  # fmt: skip
 
     _session: Session
@@ -133,10 +146,13 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """The next request, which has to wait."""
         self._prepared: Request | None = None
         """The request for which `prepare` has been called."""
-        self._task: asyncio.Task[None] | None = None
+        self._task: asyncio.Future[None] | None = None
         """Blocks the requests: one that cannot be answered at once, or a pause for other clients."""
         self._following: MessageReading | None = None
         """What the task answers, if it is a FOLLOW."""
+        self._worker: Worker | None = None
+        self._taking: Worker | None = None
+        """The worker, while the task stands for its TAKE."""
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
@@ -171,7 +187,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._check_follow_end()
             self._update_reading()
         elif self._is_blocked():
-            self.pause_reading()
+            if not self._reads_ahead():
+                self.pause_reading()
         else:
             self._process_requests()
 
@@ -199,6 +216,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._in_flight.clear()
         if self._following is not None and self._task is not None:
             self._task.cancel()
+        self._stop_taking()
         self._output.resume()  # so that a read that waits for the buffer to drain ends
 
     # -- requests ----------------------------------------------------------------------------------------------------
@@ -211,7 +229,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if self._is_gone:
             return
         self._dispatch_requests()
-        self._output.flush()
+        if self._taking is None:
+            self._output.flush()
         if self._following is not None:
             self._check_follow_end()
         if self._ending is not _IN_USE:
@@ -242,16 +261,23 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if not self._session.admitted and type(request) not in BEFORE_LOGIN:
             self._refuse_unauthenticated(request)
         elif type(request) is ProduceMessages:
-            if self._in_flight.size >= self._config.connection_queue_size_bytes:
-                self._held = request
-            else:
+            if self._has_capacity():
                 self._produce(request)
+            else:
+                self._held = request
         elif type(request) is Blank:
             pass
+        elif type(request) is Done and not self._in_flight.has_appends and self._has_capacity():
+            self._finish_job(request)
+        elif type(request) is Send and self._has_capacity():
+            self._block_on(self._send(request))
         elif self._in_flight:
             self._held = request
         else:
             self._answer(request)
+
+    def _has_capacity(self) -> bool:
+        return self._in_flight.size < self._config.connection_queue_size_bytes
 
     def _refuse_unauthenticated(self, request: Request) -> None:
         """Answer each line of a request with the error that the client has to log in first."""
@@ -267,7 +293,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._output.write(error_line(error) * count)
 
     def _answer(self, request: Request) -> None:
-        """Answer a request other than PRODUCE, or start a task that will."""
+        """Answer a request that does not overlap with others, or start a task that will."""
         if self._prepared is not request and self._needs_other_brokers(request):
             self._held = request
             self._block_on(self._prepare(request))
@@ -279,30 +305,35 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         try:
             if access.limited:
                 check_rights(access, request)
-            match request:
-                case Consume(partition, offsets):
-                    self._read(ConsumeRun(self._cursor, partition, offsets))
-                case Invalid(error):
-                    self._refuse(request, error)
-                case ConsumeEdge(partition, edge):
-                    offset = resolve(self._broker, partition, edge)
-                    self._read(ConsumeRun(self._cursor, partition, [offset]))
-                case ConsumeMany(partition, start, count):
-                    self._read(MessageReading(self._cursor, access, partition, start, count))
-                case Follow(partition, start):
-                    self._follow(MessageReading(self._cursor, access, partition, start, None))
-                case Quit():
-                    self._output.write(BYE)
-                    self._ending = _Ending.CLOSE
-                case _ if type(request) in IMMEDIATE:
-                    self._output.write(IMMEDIATE[type(request)](self._context(), request))
-                case _:
-                    self._block_on(self._answer_later(request))
+            self._execute(request, access)
         except LogMQError as error:
             self._refuse(request, error)
         except Exception:
             _log.exception("a request failed with an unexpected error")
-            self._refuse(request, _UNEXPECTED)
+            self._refuse(request, UNEXPECTED)
+
+    def _execute(self, request: Request, access: Access) -> None:
+        match request:
+            case Consume(partition, offsets):
+                self._read(ConsumeRun(self._cursor, partition, offsets))
+            case Take():
+                self._take(request)
+            case Invalid(error):
+                self._refuse(request, error)
+            case ConsumeEdge(partition, edge):
+                offset = resolve(self._broker, partition, edge)
+                self._read(ConsumeRun(self._cursor, partition, [offset]))
+            case ConsumeMany(partition, start, count):
+                self._read(MessageReading(self._cursor, access, partition, start, count))
+            case Follow(partition, start):
+                self._follow(MessageReading(self._cursor, access, partition, start, None))
+            case Quit():
+                self._output.write(BYE)
+                self._ending = _Ending.CLOSE
+            case _ if type(request) in IMMEDIATE:
+                self._output.write(IMMEDIATE[type(request)](self._context(), request))
+            case _:
+                self._block_on(self._answer_later(request))
 
     def _needs_other_brokers(self, request: Request) -> bool:
         """Whether other brokers have to be asked first. They are not for a client without the right to the request."""
@@ -349,13 +380,13 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._task = self._loop.create_task(work)
         self._task.add_done_callback(self._unblock)
 
-    def _unblock(self, task: asyncio.Task[None]) -> None:
-        self._task = None
+    def _unblock(self, task: asyncio.Future[None]) -> None:
+        self._task = self._taking = None
         following, self._following = self._following, None
         error = None if task.cancelled() else task.exception()
         if error is not None:
             _log.error("a request failed with an unexpected error", exc_info=error)
-            self._output.write(error_line(_UNEXPECTED))
+            self._output.write(error_line(UNEXPECTED))
         elif task.cancelled() and following is not None:
             self._output.write(following.finish())
         self._process_requests()
@@ -398,6 +429,20 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         else:
             pending.future.add_done_callback(self._appended)
 
+    async def _send(self, request: Send) -> None:
+        self._broker.metrics.text[Send.command].count += 1
+        if self._session.rates.produce is not None:
+            await self._session.rates.produce.paid(lambda: self._is_gone)
+        self._gatherer.flush()  # the client may have an earlier message there
+        try:
+            pending = await producing.send(self._origin, _PARTITIONER, request)
+        except LogMQError as error:
+            self._in_flight.add(producing.Refused(Send.command, error))
+            self._write_answers()
+            return
+        self._in_flight.add(pending)
+        pending.future.add_done_callback(self._appended)
+
     def answered(self, answer: bytes) -> None:
         """Answer a message that was gathered; it precedes all other appends in flight."""
         if self._is_gone:
@@ -424,15 +469,54 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         for pending in self._in_flight.take_done():
             self._output.write(pending.answers())
             if pending.errors:
-                self._note_refusals(pending.errors)
+                self._note_refusals(pending.command, pending.errors)
 
-    def _note_refusals(self, refusals: list[producing.Refusal]) -> None:
-        """Count the PRODUCE lines that failed, and audit those that the client had no right to."""
+    def _note_refusals(self, command: str, refusals: Sequence[producing.Refusal]) -> None:
+        """Count the lines that failed, and audit those that the client had no right to."""
         for error, count in refusals:
-            self._broker.metrics.text[ProduceMessages.command].failed(code_of(error), count)
+            self._broker.metrics.text[command].failed(code_of(error), count)
             if isinstance(error, NotAuthorized):
                 for _ in range(count):
-                    self._security.audit.refused(self._session, ProduceMessages.command, str(error))
+                    self._security.audit.refused(self._session, command, str(error))
+
+    # -- jobs --------------------------------------------------------------------------------------------------------
+
+    def _new_worker(self) -> Worker:
+        from logmq.protocols.text.working import Worker  # noqa: PLC0415 - a broker without queues does not load it
+
+        name = client_name(self.transport.get_extra_info("peername"), self._session.address)
+        self._worker = Worker(self._context(), name, self._output, self._refuse)
+        return self._worker
+
+    def _take(self, request: Take) -> None:
+        worker = self._worker or self._new_worker()
+        self._task = worker.take(request, may_wait=self._ending is _IN_USE)
+        self._task.add_done_callback(self._unblock)
+        self._taking = worker
+
+    def _stop_taking(self) -> None:
+        if self._taking is not None:
+            self._taking.stop_waiting()
+
+    def _reads_ahead(self) -> bool:
+        """Whether the transport is read although a TAKE, in progress or held, blocks the requests."""
+        is_taking = self._taking is not None or type(self._held) is Take
+        return is_taking and self._parser.unparsed_size <= _READ_AHEAD_SIZE
+
+    def _finish_job(self, request: Done) -> None:
+        self._broker.metrics.text[Done.command].count += 1
+        try:
+            pending = (self._worker or self._new_worker()).done(request)
+        except LogMQError as error:
+            self._in_flight.add(producing.Refused(Done.command, error))
+            self._write_answers()
+            return
+        self._in_flight.add(pending)
+        pending.future.add_done_callback(self._job_finished)
+
+    def _job_finished(self, future: asyncio.Future[None]) -> None:
+        future.exception()  # asyncio would log it if the client has gone
+        self._appended()
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
@@ -476,7 +560,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _update_reading(self) -> None:
         """Read from the transport unless requests are blocked; during a FOLLOW until a line ends it."""
-        if not self._is_blocked() or (self._following is not None and self._held is None):
+        if not self._is_blocked() or (self._following is not None and self._held is None) or self._reads_ahead():
             self.resume_reading()
         elif self._held is not None or self._parser.has_input:
             self.pause_reading()
@@ -484,16 +568,18 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def shutdown(self) -> None:
-        """See `ClientConnection`. A FOLLOW gets its END."""
+        """See `ClientConnection`. A FOLLOW gets its END, and a TAKE stops waiting."""
         self._held = None
         self._ending = _Ending.CLOSE
         if self._following is not None and self._task is not None:
             self._task.cancel()
+        self._stop_taking()
         self._process_requests()
 
     def _answer_the_rest(self) -> bool:
         if self._ending is _IN_USE:
             self._ending = _Ending.EOF
+            self._stop_taking()
             if self._following is not None:
                 self._following.finish_at_end()
                 if self._reading_loop.waits and self._task is not None:

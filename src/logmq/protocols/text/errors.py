@@ -4,7 +4,7 @@
     └── CommandError            the line is not what the grammar allows
         ├── UnknownCommand
         ├── MissingArgument, UnexpectedArgument
-        ├── BadOffset, BadPartition, BadCount, BadLength, BadTime
+        ├── BadOffset, BadPartition, BadCount, BadLength, BadTime, BadDuration
         ├── LineTooLong, MessageLineTooLong
         ├── MissingNewline, UnfinishedLine
         ├── RequestTooSlow, IdleTooLong, LoginTooSlow     the connection is closed after these
@@ -72,8 +72,8 @@ class BadPartition(CommandError):
 class BadCount(CommandError):
     """The count is not a number, or too large."""
 
-    def __init__(self, word: bytes, highest: int) -> None:
-        super().__init__(f"{show(word)} is not a count: use a number from 0 to {highest}")
+    def __init__(self, word: bytes, highest: int, lowest: int = 0) -> None:
+        super().__init__(f"{show(word)} is not a count: use a number from {lowest} to {highest}")
 
 
 class BadLength(CommandError):
@@ -90,8 +90,15 @@ class BadTime(CommandError):
         super().__init__(f"{show(word)} is not a time: use milliseconds since 1970")
 
 
+class BadDuration(CommandError):
+    """The duration is not a number with a unit."""
+
+    def __init__(self, word: bytes) -> None:
+        super().__init__(f"{show(word)} is not a duration: use a number with a unit, such as 500ms, 30s, 10m or 7d")
+
+
 class LineTooLong(CommandError):
-    """A line other than a PRODUCE is longer than any command can be; its rest was skipped."""
+    """A line other than a PRODUCE or SEND is longer than any command can be; its rest was skipped."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"the command is longer than the limit of {limit} bytes; the line was skipped")
@@ -99,7 +106,7 @@ class LineTooLong(CommandError):
 
 
 class MessageLineTooLong(CommandError):
-    """A PRODUCE line is longer than its topic allows; its rest was skipped."""
+    """A PRODUCE or SEND line is longer than its topic allows; its rest was skipped."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(

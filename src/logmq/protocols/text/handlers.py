@@ -19,6 +19,7 @@ from logmq.protocols.text.commands import COMMANDS
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.requests import (
     AlterTopic,
+    Cancel,
     ChangeRule,
     Commit,
     CreateTopic,
@@ -26,12 +27,15 @@ from logmq.protocols.text.requests import (
     DescribeGroup,
     DescribeTopic,
     DropTopic,
+    Extend,
     GetCommitted,
     Help,
     ListGroups,
     ListRules,
     ListTopics,
     Ping,
+    Reject,
+    Retry,
 )
 from logmq.security.access import Operation, ResourceType
 from logmq.security.rule_filter import exactly
@@ -165,6 +169,13 @@ async def delete_group(context: TextContext, request: DeleteGroup) -> bytes:
     return OK
 
 
+async def change_job(context: TextContext, request: Retry | Reject | Extend | Cancel) -> bytes:
+    """`OK`, once the change is durable."""
+    from logmq.protocols.text import working  # noqa: PLC0415 - a broker without queues does not load it
+
+    return await working.change_job(context, request)
+
+
 def _visible(context: TextContext, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
     return context.access.visible_of(partitions, lambda partition: partition.topic)
 
@@ -207,5 +218,6 @@ AWAITED: Mapping[type, Callable[[TextContext, Any], Awaitable[bytes]]] = {
     DropTopic: drop_topic,
     GetCommitted: get_committed,
     ListGroups: list_groups,
+    **dict.fromkeys((Retry, Reject, Extend, Cancel), change_job),
     **accounts.AWAITED,
 }

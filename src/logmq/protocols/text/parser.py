@@ -18,13 +18,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum
 
+from msgspec.structs import replace
+
 from logmq.errors import LogMQError, MessageTooLarge
 from logmq.limits import COMMAND_LINE_SIZE_MAX
 from logmq.model import TopicPartition
 from logmq.protocols.text.arguments import parse_partition
-from logmq.protocols.text.commands import AnnouncedWrite, parse_line
+from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.errors import LineTooLong, MessageLineTooLong, MissingNewline, UnfinishedLine
-from logmq.protocols.text.requests import Blank, Invalid, ProduceMessages, Request
+from logmq.protocols.text.requests import AnnouncedWrite, Blank, Invalid, ProduceMessages, Request, Send
 from logmq.protocols.text.runs import REACH_MIN, take_consumes, take_produces
 
 
@@ -60,8 +62,8 @@ class Parser:
         self._pending: bytearray | None = None
         """The beginning of an unfinished line or body. While there is one, `_data` is empty."""
         self._begun_count = 0
-        self._target: TopicPartition | None = None
-        """The partition for the body that is being received."""
+        self._target: TopicPartition | Send | None = None
+        """The partition or the request for the body that is being received."""
         self._left = 0
         """The size of that body; of a refused body, the bytes still to come."""
         self._reach = REACH_MIN
@@ -74,6 +76,11 @@ class Parser:
     def has_input(self) -> bool:
         """Whether there are bytes that `next_request` has not parsed yet."""
         return self._position < len(self._data)
+
+    @property
+    def unparsed_size(self) -> int:
+        """Bytes that have been received and are not yet part of a request."""
+        return len(self._data) - self._position + self.pending_size
 
     @property
     def has_line(self) -> bool:
@@ -193,7 +200,7 @@ class Parser:
     def _too_long(self, head: bytes, size: int) -> LogMQError | None:
         """The error of a line of more than COMMAND_LINE_SIZE_MAX bytes, if any, by its beginning and size so far."""
         word, _, rest = head.partition(b" ")
-        if word.upper() != b"PRODUCE":
+        if word.upper() not in {b"PRODUCE", b"SEND"}:
             return LineTooLong(COMMAND_LINE_SIZE_MAX)
         try:
             partition = parse_partition(rest.partition(b" ")[0])
@@ -210,7 +217,7 @@ class Parser:
 
     def _begin_body(self, announced: AnnouncedWrite) -> Request | None:
         error, self._left = announced.target, announced.length
-        if isinstance(error, TopicPartition):
+        if not isinstance(error, LogMQError):
             limit = self._message_size_max(error.topic)
             if announced.length <= limit:
                 self._target = error
@@ -255,4 +262,6 @@ class Parser:
         assert self._target is not None
         self._position = self._data.index(b"\n", end) + 1
         self._mode = _LINES
+        if isinstance(self._target, Send):
+            return replace(self._target, message=self._data[start:end])
         return ProduceMessages([self._target], [[self._data[start:end]]], None, self._position - start)

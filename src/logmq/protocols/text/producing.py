@@ -1,4 +1,4 @@
-"""Turns the results of a run of PRODUCE lines into an answer for each line. Nothing here waits.
+"""Turns the results of a SEND, or of a run of PRODUCE lines, into an answer for each line.
 
     lines    a: 1    b: 2    a: 3                order   0 1 0
     appends  [a: 1, 3]  [b: 2]                   one call of the broker, one commit
@@ -10,23 +10,74 @@ Lines that cannot be stored (no such partition, too large) are answered with the
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
-from typing import TypeAlias
+from collections.abc import Iterator, Sequence
+from typing import Protocol, TypeAlias
 
+from logmq.broker.producing.contents import Content
+from logmq.broker.producing.partitioner import Partitioner
+from logmq.broker.producing.rules import RecordRefused
 from logmq.errors import LogMQError
-from logmq.protocols.ingest import ProducedValues, ValuesOutcome
+from logmq.limits import KIB
+from logmq.protocols.ingest import Origin, ProducedValues, TopicWriter, ValuesOutcome
 from logmq.protocols.text.answers import acks, error_line
-from logmq.protocols.text.requests import ProduceMessages
-from logmq.storage.engine import Appended, AppendResult
+from logmq.protocols.text.requests import Done, ProduceMessages, Send
+from logmq.storage.engine import Appended, Appending, AppendResult
 
 Refusal: TypeAlias = tuple[LogMQError, int]
 """An error and the number of lines that it answers."""
+
+
+class Pending(Protocol):
+    """A request that is being stored, while later ones may start."""
+
+    @property
+    def command(self) -> str:
+        """Its name in the metrics."""
+        ...
+
+    @property
+    def size(self) -> int:
+        """The bytes that it counts as in the connection's queue."""
+        ...
+
+    @property
+    def done(self) -> bool:
+        """Whether the answers are known."""
+        ...
+
+    @property
+    def errors(self) -> Sequence[Refusal]:
+        """What went wrong; filled in by `answers`."""
+        ...
+
+    def answers(self) -> bytes:
+        """The answer to each of its lines. May be called once it is `done`."""
+        ...
+
+
+class Refused:
+    """A request that has failed, and whose answer has to wait for those before it."""
+
+    __slots__ = ("command", "errors")
+
+    size = KIB
+    done = True
+
+    def __init__(self, command: str, error: LogMQError) -> None:
+        self.command = command
+        self.errors = [(error.with_traceback(None), 1)]
+
+    def answers(self) -> bytes:
+        """The error."""
+        return error_line(self.errors[0][0])
 
 
 class PendingProduce:
     """A request whose messages are being appended."""
 
     __slots__ = ("_order", "_outcomes", "errors", "future", "size")
+
+    command = ProduceMessages.command
 
     def __init__(self, request: ProduceMessages, produced: ProducedValues) -> None:
         self._outcomes, self.future = produced
@@ -52,13 +103,51 @@ class PendingProduce:
         return b"".join([deal[slot]() for slot in self._order])
 
 
+class PendingSend:
+    """A SEND whose message is being appended."""
+
+    __slots__ = ("_index", "errors", "future", "size")
+
+    command = Send.command
+
+    def __init__(self, future: Appending, index: int, size: int) -> None:
+        self.future = future
+        self._index = index
+        self.size = size
+        self.errors: list[Refusal] = []
+
+    @property
+    def done(self) -> bool:
+        """Whether the answer is known."""
+        return self.future.done()
+
+    def answers(self) -> bytes:
+        """`OK` and the id of the job. May be called once it is `done`."""
+        (result,) = self.future.result()
+        if isinstance(result, Appended):
+            return b"OK %d-%d\n" % (self._index, result.first_offset)
+        return _refuse(result, 1, self.errors)
+
+
+async def send(origin: Origin, partitioner: Partitioner, request: Send) -> PendingSend:
+    """Start to append the message of a SEND. Raises: LogMQError."""
+    content = Content(request.message, request.key, request.headers)
+    try:
+        (encoded,), appending = await TopicWriter(origin, request.topic, partitioner, request.index).produce([content])
+    except RecordRefused as refused:
+        raise refused.cause from None
+    if origin.session.rates.produce is not None:
+        origin.session.rates.produce.spend(len(encoded.append.data))
+    return PendingSend(appending, encoded.append.partition.index, len(request.message) + KIB)
+
+
 class InFlight:
-    """A client's appends that are not answered yet, in order."""
+    """A client's appends and acknowledgements that are not answered yet, in order."""
 
     __slots__ = ("gathered", "requests", "size")
 
     def __init__(self) -> None:
-        self.requests: deque[PendingProduce] = deque()
+        self.requests: deque[Pending] = deque()
         self.size = 0
         """The bytes of their lines."""
         self.gathered = False
@@ -67,12 +156,17 @@ class InFlight:
     def __bool__(self) -> bool:
         return self.gathered or bool(self.requests)
 
-    def add(self, pending: PendingProduce) -> None:
+    @property
+    def has_appends(self) -> bool:
+        """Whether there is anything but DONE requests. Those come first, since none starts while this is true."""
+        return self.gathered or (bool(self.requests) and self.requests[-1].command != Done.command)
+
+    def add(self, pending: Pending) -> None:
         """Add one after all others."""
         self.requests.append(pending)
         self.size += pending.size
 
-    def take_done(self) -> Iterator[PendingProduce]:
+    def take_done(self) -> Iterator[Pending]:
         """Remove those that are done, up to the first one that is not."""
         requests = self.requests
         while requests and requests[0].done and not self.gathered:

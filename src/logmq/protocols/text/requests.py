@@ -86,6 +86,81 @@ class Follow(Request, frozen=True):
     start: Start
 
 
+class Send(Request, frozen=True):
+    """Append a message with a key or job headers. Without an `index`, the broker chooses its partition."""
+
+    command = "SEND"
+    topic: str
+    index: int | None
+    key: bytes | None
+    headers: tuple[tuple[str, bytes], ...]
+    message: bytes
+
+
+class AnnouncedWrite(Struct, frozen=True):
+    """A WRITE, or a SEND with a length. The bytes and a newline follow, and are skipped if `target` is an error."""
+
+    target: TopicPartition | Send | LogMQError
+    length: int
+
+
+class QueueRequest(Request, frozen=True):
+    """The base of the requests for a group's queue."""
+
+    group: str
+    topic: str
+
+
+class Take(QueueRequest, frozen=True):
+    """Take one job, or up to `count`. `worker` is empty if the client has named none."""
+
+    command = "TAKE"
+    count: int | None
+    wait_ms: int
+    lock_ms: int | None
+    worker: str
+    is_base64: bool
+
+
+class Done(QueueRequest, frozen=True):
+    """Finish a job."""
+
+    command = "DONE"
+    receipt: str
+
+
+class Retry(QueueRequest, frozen=True):
+    """Report that a job has failed and should run again."""
+
+    command = "RETRY"
+    receipt: str
+    delay_ms: int | None
+    reason: str
+
+
+class Reject(QueueRequest, frozen=True):
+    """Make a job a dead letter."""
+
+    command = "REJECT"
+    receipt: str
+    reason: str
+
+
+class Extend(QueueRequest, frozen=True):
+    """Start the lock of a job again."""
+
+    command = "EXTEND"
+    receipt: str
+    lock_ms: int | None
+
+
+class Cancel(QueueRequest, frozen=True):
+    """Drop a job that is not running."""
+
+    command = "CANCEL"
+    job: str
+
+
 class CreateTopic(Request, frozen=True):
     """Create a topic; a `partition_count` of None means the broker's default."""
 

@@ -31,7 +31,7 @@ from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAns
 from logmq.protocols.http.requests.bodies import JSON, answer_json, body_of, json_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
-from logmq.protocols.jobs import ack_of, give_back, take_for
+from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
 
 LockTime = Annotated[int, Meta(ge=JOB_LOCK_MIN_MS, le=JOB_LOCK_MAX_MS, description="how long the lock lasts")]
 
@@ -121,7 +121,7 @@ async def take_jobs(request: Request) -> Response:
             taken.clear()
         return response
     finally:
-        await give_back(context.broker, group, taken)
+        await give_back(context.broker, group, returns_of(taken))
 
 
 async def _answer_jobs(context: HttpContext, taken: Sequence[Taken], view: RecordView) -> Response:

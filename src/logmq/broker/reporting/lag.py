@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.groups.reports import GroupReport, Offsets
+from logmq.broker.groups.reports import SHARE, GroupReport, Offsets
 from logmq.broker.reporting.counts import RecordCount, RecordCounter, total
 from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, Snapshots
 from logmq.errors import InvalidTopicName, UnknownTopic
@@ -27,7 +27,9 @@ class Lag(NamedTuple):
 
 
 def topics_read(group: GroupReport) -> set[str]:
-    """The topics in which a group has committed an offset, or a member has a partition."""
+    """The topics in which a group has committed an offset, or a member has a partition. A share group has none."""
+    if group.overview.type == SHARE:
+        return set()
     assigned = {partition.topic for reader in group.readers for partition in reader.partitions}
     return assigned | {partition.topic for partition in group.offsets}
 

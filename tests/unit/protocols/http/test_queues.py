@@ -12,6 +12,8 @@ import pytest
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
 from tests.unit.protocols.http.test_rights import opened
 
+from logmq.broker.groups.share.group import ShareHeartbeat
+from logmq.broker.groups.share.groups import ShareGroups
 from logmq.protocols.http.app import make_app
 
 QUEUE = "/groups/mailers/queues/emails"
@@ -50,6 +52,12 @@ async def workers_are(client: httpx.AsyncClient, count: int) -> None:
     async with asyncio.timeout(30):
         while (await client.get(QUEUE)).json().get("worker_count") != count:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
+
+
+async def joined_share(http: HttpStage, group: str, topic: str) -> None:
+    """A Kafka share consumer joins the group."""
+    beat = ShareHeartbeat("m1", 0, None, "app", "/10.0.0.1", frozenset({topic}))
+    assert (await http.broker.groups.of(group).groups_of(ShareGroups).heartbeat(group, beat)).refusal is None
 
 
 def move(http: HttpStage, duration_ms: int) -> None:
@@ -251,6 +259,38 @@ async def test_queues_are_created_listed_and_deleted(http: HttpStage) -> None:
     await tell(http, "done", receipt=job["receipt"])
     assert (await http.client.delete(QUEUE)).status_code == 204
     assert (await http.client.get(QUEUE)).status_code == 404
+
+
+async def test_a_share_group_is_listed_moved_and_deleted_like_other_groups(http: HttpStage) -> None:
+    """Its lag is its unfinished jobs, and its offsets move its queue, but not while a job is running."""
+    group, offsets = "/groups/mailers", {"offsets": [{"topic": "emails", "partition": 0, "offset": 2}]}
+    await send(http, "a", "b", "c")
+    a, b = [job["receipt"] for job in await take(http, count=2)]
+    await tell(http, "done", receipt=a)
+    (line,) = (await http.client.get("/groups?topic=emails")).json()["groups"]
+    assert (line["type"], line["topic_count"], line["lag_records"], line["jobs"]["running"]) == ("share", 1, 2, 1)
+    assert (await http.client.get(group)).json()["lag_records"] == 2
+    assert (await http.client.put(f"{group}/offsets", json=offsets)).status_code == 409
+    await tell(http, "done", receipt=b)
+    moved = await http.client.post(f"{group}/reset", json={"topic": "emails", "to": "earliest"})
+    assert (moved.json()["offsets"][0]["from"], await counts(http)) == (2, (3, 0, 0, 0))
+    assert (await http.client.put(f"{group}/offsets", json=offsets)).json()["offsets"][0]["offset"] == 2
+    assert values((await listed(http, "ready"))["jobs"]) == ["c"]
+    assert (await http.client.delete(f"{group}/offsets?topic=emails&partition=0")).status_code == 400
+    for path in (f"{group}/offsets?topic=emails", group):
+        await http.client.put(QUEUE)
+        assert (await http.client.delete(path)).status_code == 204
+        assert (await http.client.get(group)).status_code == 404
+
+
+async def test_a_queue_with_kafka_members_is_not_moved_or_deleted(http: HttpStage) -> None:
+    """Not even between their fetches. Such a group shows Kafka's defaults."""
+    await send(http, "a")
+    await joined_share(http, "mailers", "emails")
+    offsets = {"offsets": [{"topic": "emails", "partition": 0, "offset": 0}]}
+    assert (await http.client.put("/groups/mailers/offsets", json=offsets)).status_code == 409
+    assert (await http.client.delete(QUEUE)).status_code == 409
+    assert (await http.client.get("/groups/mailers/settings")).json()["settings"][0]["value"] == "latest"
 
 
 async def test_a_recreated_topic_starts_a_new_queue(http: HttpStage) -> None:

@@ -7,6 +7,7 @@ import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
+from urllib.parse import quote
 
 import pytest
 from prometheus_client.core import GaugeMetricFamily, Metric
@@ -14,9 +15,11 @@ from prometheus_client.exposition import generate_latest
 from tests.contract.transactions import part
 from tests.exposition import Exposition
 from tests.unit.protocols.http.http_session import HttpStage
+from tests.unit.protocols.http.test_queues import joined_share
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.offsets import StoredOffset
+from logmq.broker.queues.jobs import JobState
 from logmq.errors import UnknownTopic
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.http.metrics.families import FAMILIES
@@ -47,6 +50,37 @@ async def filled(http: HttpStage) -> None:
     await http.broker.broker.groups.of(ODD_NAME).offsets.commit(ODD_NAME, offsets)
 
 
+async def worked(http: HttpStage) -> None:
+    """A queue with two ready jobs. Three more ran for two seconds, and were done, retried and rejected."""
+    await http.post("emails", {"records": [{"value": "x"}] * 5})
+    queue = f"/groups/{quote(ODD_NAME)}2/queues/emails"
+    jobs = (await http.client.post(f"{queue}/take?count=3")).json()["jobs"]
+    http.clock.ms += 2000
+    for verb, job in zip(("done", "retry", "reject"), jobs, strict=True):
+        assert (await http.client.post(f"{queue}/{verb}", json={"receipt": job["receipt"]})).status_code == 204
+
+
+async def test_queues_report_their_jobs(http: HttpStage) -> None:
+    """By state, with what has happened to them and how long their attempts took."""
+    await worked(http)
+    found, queue = await scraped(http), {"consumergroup": f"{ODD_NAME}2", "topic": "emails"}
+    states = {state: found.value("logmq_queue_jobs", state=state, **queue) for state in JobState}
+    assert states == {"ready": 2, "delayed": 1, "running": 0, "dead": 1}
+    names = ("jobs_taken_total", "jobs_done_total", "retries_total", "dead_letters_total", "oldest_ready_age_seconds")
+    assert [found.value(f"logmq_queue_{name}", **queue) for name in names] == [3, 1, 1, 1, 2]
+    assert [found.value("logmq_queue_attempt_seconds_bucket", le=bound, **queue) for bound in ("1.0", "5.0")] == [0, 3]
+    assert found.value("logmq_queue_attempt_seconds_sum", **queue) == 6
+
+
+async def test_a_share_group_has_no_lag(http: HttpStage) -> None:
+    """Its Kafka members commit no offsets, so it would seem to have read nothing."""
+    await filled(http)
+    await joined_share(http, "mailers", "orders")
+    found = await scraped(http)
+    assert found.value("kafka_consumergroup_members", consumergroup="mailers") == 1
+    assert not found.series("logmq_group_lag_records", consumergroup="mailers")
+
+
 @pytest.mark.parametrize("accept", ["", OPEN_METRICS])
 async def test_both_formats_say_the_same(http: HttpStage, accept: str) -> None:
     """Strict parsers accept them, with every family of the table, its kind and its labels; and no others."""
@@ -56,6 +90,7 @@ async def test_both_formats_say_the_same(http: HttpStage, accept: str) -> None:
     await http.broker.topics.create("lines", format=Format.PLAIN)
     await http.broker.commit_offsets("readers", {TopicPartition("lines", 0): 0})
     await http.broker.append([part(7, 0, "open", partition=TopicPartition("orders", 1))])
+    await worked(http)
     http.context.broker.metrics.tls.certificate_expiry_s = 1.8e9
     found = {family.name: family for family in (await scraped(http, accept)).families}
     for name, family in FAMILIES.items():

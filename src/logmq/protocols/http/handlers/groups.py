@@ -1,27 +1,34 @@
-"""Consumer groups: their members and offsets, and resetting groups without members."""
+"""Groups: their members and offsets, and resetting groups without members.
+
+A share group has queues instead of committed offsets. Setting its offsets moves its queues, and its lag is the number
+of their unfinished jobs.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Annotated, Literal, NamedTuple
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.entries import StoredOffset
-from logmq.broker.groups.reports import CLASSIC, GroupOverview, GroupReport, Offsets
+from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, Offsets
+from logmq.broker.queues.jobs import JobState, QueueReport
+from logmq.broker.reporting.counts import RecordCount
 from logmq.broker.reporting.lag import Lag, TopicLags, by_topic, lag_in, partitions_of, topics_read, total_lag
 from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
 from logmq.config import show_address
 from logmq.errors import GroupHasMembers, OffsetsLost, UnknownGroup
-from logmq.limits import HTTP_GROUP_OFFSETS_MAX, HTTP_PAGE_GROUPS_MAX
+from logmq.limits import HTTP_GROUP_OFFSETS_MAX, HTTP_PAGE_GROUPS_MAX, QUEUE_READ_AHEAD_COUNT
 from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.handlers.queues import delete_idle_queue
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.offsets import OffsetUnit, offset_unit, resolve_offset
 from logmq.protocols.http.records.open_transactions import OpenTransactionAnswer, transactions_for
@@ -29,7 +36,7 @@ from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, qu
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
 
-GroupType = Literal["classic", "consumer"]
+GroupType = Literal["classic", "consumer", "share"]
 Offset = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 PartitionNumber = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 
@@ -49,12 +56,25 @@ class GroupsQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="groups in one page")] = HTTP_PAGE_GROUPS_MAX
 
 
+class GroupJobs(msgspec.Struct, frozen=True):
+    """The sums over the queues of a share group."""
+
+    ready: int
+    delayed: int
+    running: int
+    dead: int
+    worker_count: int
+    problem_count: int
+
+
 class GroupLine(msgspec.Struct, frozen=True):
     """A group in a list, and what it has yet to read, including partitions without a committed offset.
 
     `lag_records` is for its batch topics, and an upper bound unless `lag_records_exact`. `lag_bytes` is for its plain
     topics. Each is null if it has no such topic. `lag` is deprecated: it adds up records and bytes, and leaves out
     partitions without a committed offset.
+
+    Only a share group has `jobs`. Its `lag_records` counts its unfinished jobs, in topics of either format.
     """
 
     group: str
@@ -66,6 +86,7 @@ class GroupLine(msgspec.Struct, frozen=True):
     lag_records: int | None
     lag_records_exact: bool
     lag_bytes: int | None
+    jobs: GroupJobs | UnsetType = UNSET
 
 
 class GroupPage(msgspec.Struct, frozen=True):
@@ -206,6 +227,7 @@ class _Reading(NamedTuple):
     group: GroupOverview
     offsets: Offsets
     topics: Collection[str]
+    queues: Sequence[QueueReport]
 
 
 async def list_groups(request: Request) -> Response:
@@ -216,7 +238,7 @@ async def list_groups(request: Request) -> Response:
     groups = access_of(request).visible_groups(overviews, lambda group: group.name)
     found = [group for group in groups if needle in group.name.lower()]
     if query.topic is not None:
-        found = [one.group for one in await _readings(request, found, query.topic) if one.topics]
+        found = [one.group for one in await _readings(request, found, query.topic) if one.topics or one.queues]
     rest = [group for group in found if group.name > query.after] if query.after else found
     page = rest[: query.limit]
     following = page[-1].name if len(page) < len(rest) else None
@@ -226,7 +248,7 @@ async def list_groups(request: Request) -> Response:
 
 
 async def _readings(request: Request, groups: Sequence[GroupOverview], topic: str | None) -> list[_Reading]:
-    """The offsets and topics of each group, limited to `topic` and to those that the client may describe."""
+    """The offsets, topics and queues of each group, limited to `topic` and to those that the client may describe."""
     admin = context_of(request).broker.group_admin
     offsets_of = await admin.offsets([group.name for group in groups])
     topics_of: dict[str, set[str]] = {}
@@ -235,17 +257,25 @@ async def _readings(request: Request, groups: Sequence[GroupOverview], topic: st
         with suppress(UnknownGroup):  # it was just deleted
             topics_of[name] = topics_read(await admin.report(name))
 
-    active = [group.name for group in groups if group.member_count]
+    active = [group.name for group in groups if group.member_count and group.type != SHARE]
     for first in range(0, len(active), _REPORTS_AT_ONCE):
         await asyncio.gather(*map(ask_members, active[first : first + _REPORTS_AT_ONCE]))
+    queues_of = await _queues_by_group(request, topic) if any(group.type == SHARE for group in groups) else {}
     readings = []
     async for group in in_turns(groups):
         offsets = offsets_of.get(group.name, {})
         topics = topics_of.get(group.name) or {partition.topic for partition in offsets}
-        readings.append(
-            _Reading(group, offsets, access_of(request).visible(one for one in topics if topic in {None, one}))
-        )
+        visible = access_of(request).visible(one for one in topics if topic in {None, one})
+        readings.append(_Reading(group, offsets, visible, queues_of.get(group.name, ())))
     return readings
+
+
+async def _queues_by_group(request: Request, topic: str | None) -> dict[str, list[QueueReport]]:
+    reports, found = await context_of(request).broker.queues.all_reports(), dict[str, list[QueueReport]]()
+    for report in access_of(request).visible_of(reports, lambda one: one.topic):
+        if topic in {None, report.topic}:
+            found.setdefault(report.group, []).append(report)
+    return found
 
 
 async def _lines(context: HttpContext, readings: Sequence[_Reading]) -> list[GroupLine]:
@@ -258,6 +288,8 @@ async def _lines(context: HttpContext, readings: Sequence[_Reading]) -> list[Gro
 
 async def _line(reading: _Reading, lags: TopicLags) -> GroupLine:
     group, committed = reading.group, by_topic(reading.offsets)
+    if group.type == SHARE:
+        return _share_line(group, reading.queues)
     topics = {topic: lags.snapshots[topic] for topic in reading.topics if topic in lags.snapshots}  # others are dropped
     lag = total_lag([await lags.of(topic, committed.get(topic, {})) for topic in topics])
     mixed_lag = sum(
@@ -271,6 +303,21 @@ async def _line(reading: _Reading, lags: TopicLags) -> GroupLine:
     )
 
 
+def _share_line(group: GroupOverview, queues: Sequence[QueueReport]) -> GroupLine:
+    jobs = GroupJobs(
+        **{state.value: sum([getattr(queue, state) for queue in queues]) for state in JobState},
+        worker_count=len({worker.name for queue in queues for worker in queue.workers}),
+        problem_count=sum([len(queue.problems) for queue in queues]),
+    )
+    lag = _lag_fields(_unfinished(queues))
+    return GroupLine(group.name, "share", group.state, group.member_count, len(queues), lag[0] or 0, *lag, jobs)
+
+
+def _unfinished(queues: Sequence[QueueReport]) -> Lag:
+    count = sum([queue.ready + queue.delayed + queue.running for queue in queues])
+    return Lag(RecordCount(count, all(queue.ready < QUEUE_READ_AHEAD_COUNT for queue in queues)), None)
+
+
 async def describe_group(request: Request) -> Response:
     """Describe a group with its members and offsets."""
     context, name = context_of(request), request.path_params["group"]
@@ -279,6 +326,10 @@ async def describe_group(request: Request) -> Response:
     members, seen = _members(request, group), group.overview
     snapshots = await take_snapshots(context.broker, await _partitions(request, group))
     offsets, lag = await _offsets(context, snapshots, group.offsets, members)
+    if seen.type == SHARE:
+        lag = _unfinished(
+            access_of(request).visible_of(await context.broker.queues.reports(name), lambda one: one.topic)
+        )
     return answer_json(
         GroupAnswer(
             name,
@@ -325,8 +376,12 @@ async def set_offsets(request: Request) -> Response:
         await context.broker.topics.find(each.topic)
         context.broker.topics.check_partition(partition)
         offsets[partition] = each.offset
-    await context.broker.commit_offsets(name, offsets)
-    committed = await _committed(context, name)
+    if context.broker.queue_registry.of_group(name):
+        await _seek(context, name, offsets)
+        committed = await _queue_starts(context, name)
+    else:
+        await context.broker.commit_offsets(name, offsets)
+        committed = await _committed(context, name)
     answers, _ = await _offsets(context, await take_snapshots(context.broker, offsets), committed, ())
     return answer_json(OffsetsAnswer(answers))
 
@@ -342,13 +397,34 @@ async def reset_offsets(request: Request) -> Response:
     targets = {
         each: await _target(context, each, str(body.to)) async for each in in_turns(partitions, _TURN_OFFSET_COUNT)
     }
+    is_share = group.overview.type == SHARE
+    origins = await _queue_starts(context, name) if is_share else group.offsets
     moves = [
-        Move(each.topic, each.index, group.offsets[each].offset if each in group.offsets else None, target)
+        Move(each.topic, each.index, origins[each].offset if each in origins else None, target)
         for each, target in targets.items()
     ]
     if not body.dry_run:
-        await context.broker.commit_offsets(name, targets)
+        await (_seek(context, name, targets) if is_share else context.broker.commit_offsets(name, targets))
     return answer_json(ResetAnswer(moves))
+
+
+async def _seek(context: HttpContext, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+    """Move the queues of a share group, one after the other. Raises: GroupHasMembers, and as `Queues.seek`."""
+    _check_idle((await context.broker.group_admin.report(name)).overview)
+    by_index: dict[str, dict[int, int]] = {}
+    for partition, offset in offsets.items():
+        by_index.setdefault(partition.topic, {})[partition.index] = offset
+    for topic, of_topic in by_index.items():
+        await context.broker.queues.seek(name, topic, of_topic)
+
+
+async def _queue_starts(context: HttpContext, name: str) -> Offsets:
+    """The offsets before which a share group has finished all jobs."""
+    return {
+        TopicPartition(queue.topic, one.partition): StoredOffset(one.start_offset, context.clock.now_ms())
+        for queue in await context.broker.queues.reports(name)
+        for one in queue.partitions
+    }
 
 
 async def _target(context: HttpContext, partition: TopicPartition, text: str) -> int:
@@ -364,6 +440,11 @@ async def forget_offsets(request: Request) -> Response:
     query, context, name = query_of(request, OffsetsQuery), context_of(request), request.path_params["group"]
     access_of(request).require(Operation.READ, ResourceType.TOPIC, query.topic)
     group = await context.broker.group_admin.report(name)
+    if group.overview.type == SHARE:
+        if query.partition is not None:
+            raise InvalidInput("a queue is deleted as a whole; leave the partition out", "partition")
+        await delete_idle_queue(context, name, query.topic)
+        return Response(status_code=204)
     partitions = [
         each for each in group.offsets if each.topic == query.topic and query.partition in {None, each.index}
     ]  # fmt: skip
@@ -372,7 +453,7 @@ async def forget_offsets(request: Request) -> Response:
 
 
 async def drop_group(request: Request) -> Response:
-    """Delete a group without members and its committed offsets. Durability: as `set_offsets`."""
+    """Delete a group without members and its committed offsets or its queues. Durability: as `set_offsets`."""
     await context_of(request).broker.group_admin.delete(request.path_params["group"])
     return Response(status_code=204)
 
@@ -390,7 +471,7 @@ def _check_idle(group: GroupOverview) -> None:
 
 
 def _type(group: GroupOverview) -> GroupType:
-    return "classic" if group.type == CLASSIC else "consumer"
+    return "classic" if group.type == CLASSIC else "share" if group.type == SHARE else "consumer"
 
 
 def _coordinator(request: Request, group: GroupReport) -> str:

@@ -11,11 +11,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.queues.jobs import JobId, JobReport, JobState, QueueReport
-from logmq.errors import InvalidJobId, UnknownQueue
+from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
 from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
-from logmq.protocols.http.context import context_of
+from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
@@ -208,8 +208,16 @@ async def open_queue(request: Request) -> Response:
 
 async def delete_queue(request: Request) -> Response:
     """Delete a queue that has no running jobs or waiting workers. Its topic and its dead letters stay."""
-    await context_of(request).broker.queues.delete(*queue_of(request))
+    await delete_idle_queue(context_of(request), *queue_of(request))
     return Response(status_code=204)
+
+
+async def delete_idle_queue(context: HttpContext, group: str, topic: str) -> None:
+    """Delete a queue, unless a Kafka member of its group works on it. Raises: GroupHasMembers, as `Queues.delete`."""
+    members = (await context.broker.group_admin.report(group)).readers
+    if any(partition.topic == topic for member in members for partition in member.partitions):
+        raise GroupHasMembers(group)
+    await context.broker.queues.delete(group, topic)
 
 
 def _line_fields(report: QueueReport) -> dict[str, Any]:

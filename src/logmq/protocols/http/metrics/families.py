@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 _PARTITION = ("topic", "partition")
+_QUEUE = ("consumergroup", "topic")
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +160,28 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_group_lag_bytes": Family(
         "gauge", "Bytes that a group has yet to read in a plain topic", ("consumergroup", "topic")
     ),
+    # Queues
+    "logmq_queue_jobs": Family(
+        "gauge", "Jobs of a queue by state: ready, delayed, running or dead", (*_QUEUE, "state")
+    ),
+    "logmq_queue_oldest_ready_age_seconds": Family(
+        "gauge", "How long the oldest ready job has waited; 0 without one", _QUEUE
+    ),
+    "logmq_queue_workers": Family("gauge", "Workers that hold jobs or wait for one", _QUEUE),
+    "logmq_queue_problems": Family(
+        "gauge", "Problems that the queue reports, such as dead letters that cannot be stored", _QUEUE
+    ),
+    "logmq_queue_jobs_taken_total": Family("counter", "Jobs handed out to workers, counting every attempt", _QUEUE),
+    "logmq_queue_jobs_done_total": Family("counter", "Jobs that workers have finished", _QUEUE),
+    "logmq_queue_retries_total": Family("counter", "Failed attempts after which the job was scheduled again", _QUEUE),
+    "logmq_queue_locks_expired_total": Family("counter", "Attempts that failed because their lock expired", _QUEUE),
+    "logmq_queue_dead_letters_total": Family("counter", "Jobs that were rejected or failed their last attempt", _QUEUE),
+    "logmq_queue_jobs_cancelled_total": Family("counter", "Jobs that were cancelled", _QUEUE),
+    "logmq_queue_duplicates_total": Family("counter", "Messages skipped because of their deduplication id", _QUEUE),
+    "logmq_queue_jobs_lost_total": Family(
+        "counter", "Jobs whose messages were deleted or damaged before they were done", _QUEUE
+    ),
+    "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
     # As kafka_exporter has them
     "kafka_brokers": Family("gauge", "Number of live brokers"),
     "kafka_broker_info": Family("gauge", "1 for each broker", ("id", "address")),

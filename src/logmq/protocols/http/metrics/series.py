@@ -42,8 +42,9 @@ _SAME_FOR_ALL = {
 class Lines:
     """Lines of text by family."""
 
-    def __init__(self, *names: str) -> None:
-        self._lines: dict[str, list[str]] = {name: [_head(name)] for name in names}
+    def __init__(self, *names: str, open_metrics: bool = False) -> None:
+        """The format matters only for counters."""
+        self._lines: dict[str, list[str]] = {name: [_head(name, open_metrics)] for name in names}
 
     def of(self, name: str) -> list[str]:
         """The lines of a family, to append to."""
@@ -54,10 +55,9 @@ class Lines:
         return "".join(["".join(lines) for lines in self._lines.values()])
 
 
-def _head(name: str) -> str:
-    family = FAMILIES[name]
-    assert family.kind == "gauge"
-    return f"# HELP {name} {family.help}\n# TYPE {name} gauge\n"
+def _head(name: str, open_metrics: bool) -> str:
+    family, shown = FAMILIES[name], name.removesuffix("_total") if open_metrics else name
+    return f"# HELP {shown} {family.help}\n# TYPE {shown} {family.kind}\n"
 
 
 async def partition_series(context: HttpContext, access: Access) -> str:
@@ -142,7 +142,7 @@ async def _add_transactions(lines: Lines, context: HttpContext, access: Access, 
     for one in {(one.topic, one.partition): one for one in reversed(found)}.values():
         if one.began_ms is not None:
             labels = f'partition="{one.partition}",producer_id="{one.producer_id}",topic="{one.topic}"'
-            id = _escape(one.transactional_id or "")
+            id = escape(one.transactional_id or "")
             lines.of(_OPEN).append(f'{_OPEN}{{{labels},transactional_id="{id}"}} {one.began_ms // 1000}\n')
 
 
@@ -160,7 +160,7 @@ async def group_series(broker: BrokerCore) -> str:
     partitions = await partitions_of(broker, set().union(*topics_of), ())
     lags = TopicLags(partitions, await _reachable(broker, partitions.values()), None)
     async for group, topics in turns.over(zip(groups, topics_of, strict=True)):
-        label = f'consumergroup="{_escape(group.overview.name)}"'
+        label = f'consumergroup="{escape(group.overview.name)}"'
         lines.of("kafka_consumergroup_members").append(
             f"kafka_consumergroup_members{{{label}}} {group.overview.member_count}\n"
         )
@@ -225,6 +225,6 @@ async def _add_offsets(
     add(name, committed_lag + (await lags.uncommitted(topic, committed)).value)
 
 
-def _escape(value: str) -> str:
+def escape(value: str) -> str:
     """Escape a label value: topic names do not need it, but group names can be any text."""
     return value.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")

@@ -24,7 +24,10 @@ if TYPE_CHECKING:
         AsyncTopic,
         AsyncTransaction,
     )
+    from logmq.api.asynchronous_jobs import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
     from logmq.api.blocking import Buffer, Client, Subscription, Topic, Transaction
+    from logmq.api.blocking_jobs import Job, Jobs, Queue, Worker
+    from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, WorkerInfo
     from logmq.api.log import Log
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
     from logmq.client.errors import (
@@ -49,10 +52,13 @@ if TYPE_CHECKING:
         Damaged,
         DirectoryInUse,
         GroupHasMembers,
+        GroupInUse,
         InvalidConfig,
         InvalidGroupName,
         InvalidSetting,
         InvalidTopicName,
+        JobFinished,
+        LockLost,
         LogMQError,
         MessageTooLarge,
         NotAuthenticated,
@@ -62,25 +68,33 @@ if TYPE_CHECKING:
         StartupError,
         TopicExists,
         UnknownGroup,
+        UnknownJob,
         UnknownPartition,
+        UnknownQueue,
         UnknownTopic,
         UnreadableBatch,
+        WrongJobState,
     )
 
 __all__ = [
-    "AsyncBuffer", "AsyncClient", "AsyncLog", "AsyncSubscription", "AsyncTopic", "AsyncTransaction",
-    "AuthenticationFailed", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed",
-    "ClientError", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse", "GroupHasMembers", "GroupInfo",
-    "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName", "InvalidSetting", "InvalidTopicName", "Log",
-    "LogMQError", "Message", "MessageTooLarge", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange",
-    "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Receipt", "Record",
-    "RequestError", "SendError", "ServerError", "StartupError", "Subscription", "TimedOut", "Topic", "TopicExists",
-    "TopicInfo", "Transaction", "UnknownGroup", "UnknownPartition", "UnknownTopic", "UnreadableBatch", "__version__",
+    "AsyncBuffer", "AsyncClient", "AsyncJob", "AsyncJobs", "AsyncLog", "AsyncQueue", "AsyncSubscription", "AsyncTopic",
+    "AsyncTransaction", "AsyncWorker", "AuthenticationFailed", "Broker", "BrokerClosed", "Buffer", "CannotConnect",
+    "Client", "ClientClosed", "ClientError", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse",
+    "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
+    "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "Jobs", "LockLost", "Log", "LogMQError",
+    "Message", "MessageTooLarge", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange", "OutcomeUnknown",
+    "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings",
+    "Receipt", "Record", "RequestError", "SendError", "ServerError", "StartupError", "Subscription", "TimedOut",
+    "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup", "UnknownJob", "UnknownPartition",
+    "UnknownQueue", "UnknownTopic", "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__",
 ]  # fmt: skip
 
 _MODULES = {
     "logmq.api.asynchronous": "AsyncBuffer AsyncClient AsyncLog AsyncSubscription AsyncTopic AsyncTransaction",
     "logmq.api.blocking": "Buffer Client Subscription Topic Transaction",
+    "logmq.api.asynchronous_jobs": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
+    "logmq.api.blocking_jobs": "Job Jobs Queue Worker",
+    "logmq.api.job_reports": "JobInfo QueueInfo QueueSettings WorkerInfo",
     "logmq.api.log": "Log",
     "logmq.api.record": "GroupInfo GroupPartitionInfo PartitionInfo Receipt Record TopicInfo",
     "logmq.client.errors": (
@@ -94,7 +108,7 @@ _MODULES = {
         "AuthenticationFailed Damaged DirectoryInUse GroupHasMembers InvalidConfig InvalidGroupName"
         " InvalidSetting InvalidTopicName LogMQError MessageTooLarge NotAuthenticated NotAuthorized"
         " OffsetOutOfRange RequestError StartupError TopicExists UnknownGroup UnknownPartition UnknownTopic"
-        " UnreadableBatch"
+        " UnreadableBatch GroupInUse JobFinished LockLost UnknownJob UnknownQueue WrongJobState"
     ),
 }
 _PLACES = {name: module for module, names in _MODULES.items() for name in names.split()}

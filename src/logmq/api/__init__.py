@@ -5,14 +5,17 @@ loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md 
 
     log.py, blocking.py             the public classes that block
     asynchronous.py                 their twins for asyncio
-    handles.py                      what both do in the caller's thread or task
+    blocking_jobs.py                the public classes for work queues; asynchronous_jobs.py has their twins
+    handles.py, job_handles.py      what both do in the caller's thread or task
     runner.py                       the thread of the blocking classes
     session.py                      what a client has open
     transactions.py, admin.py       transactions; topics, groups and key lookup
+    workers.py, worker.py           taking and acknowledging jobs; locks.py renews their locks
+    queue_admin.py                  counting, listing, retrying and cancelling jobs
     group_feed.py, feed.py          reading, with and without a group
     buffer.py, sender.py            writing; routing.py chooses partitions
     settings.py, positions.py       arguments; values.py has those of messages
-    record.py                       results
+    record.py, job_reports.py       results
     tasks.py                        background tasks
     kafka/                          the wire protocol
 """

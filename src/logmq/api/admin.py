@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
 
@@ -50,14 +51,7 @@ class Admin:
                 return None
             raise
         found = msgspec.json.decode(answer, type=_Found)
-        if found.value is None:
-            return None
-        value, headers = (
-            records.bytes_of(found.value),
-            [(one.name, records.bytes_of(one.value)) for one in found.headers],
-        )
-        place = (topic, found.partition, found.offset)
-        return Record(*place, value, key, tuple(headers), found.timestamp_ms, found.next_offset)
+        return None if found.value is None else record_of(topic, found.partition, found)
 
     # -- topics --------------------------------------------------------------------------------------------------------
 
@@ -69,15 +63,19 @@ class Admin:
         """Create a topic."""
         body = {"name": topic_name(name), **_topic_fields(partitions, settings)}
         try:
-            await self._change(f"create topic {name}", "POST", "/topics", body, already=TopicExists)
+            await self.change(f"create topic {name}", "POST", "/topics", body, already=TopicExists)
         except TopicExists:
             if not exist_ok:
                 raise
         self._expire(name)
 
+    async def find_or_create_topic(self, name: str) -> None:
+        """Create a topic as the first send would, unless it exists. Raises: UnknownTopic."""
+        await self._cluster.retry(f"find topic {name}").run(partial(self._cluster.layout, name, create=True))
+
     async def describe_topic(self, name: str) -> TopicInfo:
         """A topic's partitions and settings."""
-        found = await self._get(f"describe topic {name}", f"/topics/{topic_name(name)}")
+        found = await self.ask(f"describe topic {name}", f"/topics/{topic_name(name)}")
         partitions = [
             PartitionInfo(one["partition"], one["log_start_offset"], _end(one), one["size_bytes"])
             for one in found["partitions"]
@@ -87,16 +85,16 @@ class Admin:
     async def alter_topic(self, name: str, partitions: int | None, settings: Any) -> None:
         """Add partitions and change settings."""
         body = _topic_fields(partitions, settings)
-        await self._change(f"alter topic {name}", "PATCH", f"/topics/{topic_name(name)}", body)
+        await self.change(f"alter topic {name}", "PATCH", f"/topics/{topic_name(name)}", body)
         self._expire(name)
 
     async def convert_topic(self, name: str) -> None:
         """Give a plain topic the batch format."""
-        await self._change(f"convert topic {name}", "POST", f"/topics/{topic_name(name)}/conversion")
+        await self.change(f"convert topic {name}", "POST", f"/topics/{topic_name(name)}/conversion")
 
     async def delete_topic(self, name: str) -> None:
         """Delete a topic."""
-        await self._change(f"delete topic {name}", "DELETE", f"/topics/{topic_name(name)}", already=UnknownTopic)
+        await self.change(f"delete topic {name}", "DELETE", f"/topics/{topic_name(name)}", already=UnknownTopic)
         self._expire(name)
 
     def _expire(self, topic: str) -> None:
@@ -111,7 +109,7 @@ class Admin:
 
     async def describe_group(self, name: str) -> GroupInfo:
         """A group's members and progress."""
-        found = await self._get(f"describe group {name}", _group_path(name))
+        found = await self.ask(f"describe group {name}", group_path(name))
         partitions = [
             GroupPartitionInfo(one["topic"], one["partition"], one["offset"], _lag(one), one["member_id"])
             for one in found["offsets"]
@@ -128,7 +126,7 @@ class Admin:
 
     async def seek_group(self, group: str, topic: str, to: object, partition: int | None) -> None:
         """Set a group's offsets."""
-        path, position = _group_path(group), positions.parse(to, "to", self._now_ms())
+        path, position = group_path(group), positions.parse(to, "to", self._now_ms())
         if partition is not None:
             check_count(partition, "partition")
         extent = await positions.extent_of(self._cluster, topic_name(topic), partition)
@@ -136,11 +134,11 @@ class Admin:
         if isinstance(position, Mapping):  # the other partitions stay where they are
             found = {index: offset for index, offset in found.items() if index in position}
         offsets = [{"topic": topic, "partition": index, "offset": offset} for index, offset in found.items()]
-        await self._change(f"move group {group}", "PUT", f"{path}/offsets", {"offsets": offsets})
+        await self.change(f"move group {group}", "PUT", f"{path}/offsets", {"offsets": offsets})
 
     async def delete_group(self, name: str) -> None:
         """Delete a group."""
-        await self._change(f"delete group {name}", "DELETE", _group_path(name), already=UnknownGroup)
+        await self.change(f"delete group {name}", "DELETE", group_path(name), already=UnknownGroup)
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -151,25 +149,37 @@ class Admin:
 
         return await self._cluster.retry(action).run(attempt)
 
-    async def _get(self, action: str, target: str) -> Any:
+    async def ask(self, action: str, target: str) -> Any:
+        """The JSON document at `target`. `action` completes the sentence "cannot ..."."""
         return msgspec.json.decode(await self._run(action, lambda link: link.ask("GET", target)))
 
-    async def _change(
+    async def change(
         self, action: str, method: str, target: str, body: object = None, already: type[LogMQError] | None = None
-    ) -> None:
-        """`already` is the error with which the broker refuses to make the same change twice."""
+    ) -> bytes | None:
+        """Make a change, and return the response; None if an attempt whose response was lost has made it.
+
+        `already` is the error with which the broker refuses to make the same change twice.
+        """
         retry, data = self._cluster.retry(action), b"" if body is None else msgspec.json.encode(body)
 
-        async def attempt(timeout_s: float) -> None:
+        async def attempt(timeout_s: float) -> bytes | None:
             try:
                 async with self._cluster.http(timeout_s) as link:
-                    await link.ask(method, target, data)
+                    return await link.ask(method, target, data)
             except LogMQError as error:
                 if not (retry.in_doubt and already is not None and isinstance(error, already)):
                     retry.in_doubt |= is_in_doubt(error)
                     raise
+                return None
 
-        await retry.run(attempt)
+        return await retry.run(attempt)
+
+
+def record_of(topic: str, partition: int, found: records.Record) -> Record[Any]:
+    """A record that came over HTTP, with bytes as its value."""
+    headers = tuple([(one.name, records.bytes_of(one.value)) for one in found.headers])
+    value, key = records.bytes_of(found.value), records.bytes_of(found.key)
+    return Record(topic, partition, found.offset, value, key, headers, found.timestamp_ms, found.next_offset)
 
 
 def _topic_fields(partitions: int | None, settings: Any) -> dict[str, object]:
@@ -188,7 +198,8 @@ def _key_in_url(key: bytes) -> str:
     return f"{urlsafe_b64encode(key).decode() or '='}?base64=true"
 
 
-def _group_path(name: str) -> str:
+def group_path(name: str) -> str:
+    """The URL path of a group. Raises: TypeError, InvalidGroupName."""
     return f"/groups/{quote(group_name(name), safe='')}"
 
 

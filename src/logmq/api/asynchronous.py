@@ -8,19 +8,23 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Se
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
 from logmq.api import buffer
 from logmq.api.feed import ReadPlan, RecordFeed
-from logmq.api.handles import FeedReader, Headers, Key, TopicHandle, TransactionBlock, noting_progress
+from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, noting_progress
 from logmq.api.log import Position, Settings
 from logmq.api.record import GroupInfo, Receipt, Record, TopicInfo
 from logmq.api.session import ClientSession, ClientSessions
 from logmq.api.settings import TIMEOUT_S, check_timeout, seeds_of
-from logmq.api.values import ValueCodec, bytes_of
+from logmq.api.values import Duration, ValueCodec, bytes_of, with_job_headers
 from logmq.arguments import check_count, check_several
 from logmq.client.address import Address
 from logmq.clock import SYSTEM_CLOCK
+
+if TYPE_CHECKING:
+    from logmq.api.asynchronous_jobs import AsyncJobs, AsyncQueue, AsyncWorker
+    from logmq.api.job_reports import QueueInfo
 
 T = TypeVar("T")
 
@@ -78,7 +82,7 @@ class AsyncLog:
         `partitions` is the number of partitions, by default the broker's `partition_count`. `settings` are topic
         settings such as `{"retention.ms": "7d"}`.
 
-        Raises `AsyncTopicExists` unless `exist_ok` is true, and `InvalidSetting` for an unknown setting or a wrong
+        Raises `TopicExists` unless `exist_ok` is true, and `InvalidSetting` for an unknown setting or a wrong
         value.
         """
         await self._session().admin.create_topic(name, partitions, settings, exist_ok=exist_ok)
@@ -140,6 +144,44 @@ class AsyncLog:
         Raises `UnknownGroup` if it does not exist, and `GroupHasMembers` if it has active members.
         """
         await self._session().admin.delete_group(name)
+
+    def worker(
+        self,
+        group: str,
+        topics: Iterable[str | AsyncTopic[Any]] = (),
+        *,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+    ) -> AsyncWorker:
+        """Return an `AsyncWorker`, which takes the jobs of `group` in batches and from several topics.
+
+        `topics` are handles, or names for values that are bytes. The other arguments are those of `AsyncTopic.jobs`,
+        which is simpler if you work on one job at a time.
+        """
+        from logmq.api.asynchronous_jobs import AsyncWorker  # noqa: PLC0415
+        from logmq.api.job_handles import work_plan  # noqa: PLC0415
+
+        return AsyncWorker(work_plan(group, name, lock_time), topics, self._session, raise_errors=raise_errors)
+
+    @overload
+    def queue(self, group: str, topic: str) -> AsyncQueue[bytes]: ...
+    @overload
+    def queue(self, group: str, topic: AsyncTopic[T]) -> AsyncQueue[T]: ...
+    def queue(self, group: str, topic: str | AsyncTopic[Any]) -> AsyncQueue[Any]:
+        """Return an `AsyncQueue` handle for counting, listing, retrying and cancelling the jobs of `group` in `topic`.
+
+        This makes no request. `topic` is a handle, or a name for values that are bytes.
+        """
+        from logmq.api.asynchronous_jobs import AsyncQueue  # noqa: PLC0415
+
+        return AsyncQueue(group, topic, self._session)
+
+    async def queues(self, group: str | None = None) -> list[QueueInfo]:
+        """Return the queues of `group`, or all that the user may see, sorted by group and topic."""
+        from logmq.api.queue_admin import all_queues  # noqa: PLC0415
+
+        return await all_queues(self._session().admin, group)
 
     def _session(self) -> ClientSession:
         return self._sessions.current()
@@ -212,6 +254,9 @@ class AsyncTopic(TopicHandle[T]):
         headers: Headers | None = None,
         timestamp: datetime | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
     ) -> Receipt:
         """Store one message, and return its partition and offset once it is durable.
 
@@ -220,6 +265,9 @@ class AsyncTopic(TopicHandle[T]):
         - `headers` is a dict, or a list of `(name, value)` pairs.
         - `timestamp` defaults to the current time. A naive `datetime` is local time.
         - `partition` overrides the choice of the partition.
+        - `delay` (seconds or a `timedelta`) or `due` (a `datetime`) says when queues may hand the message out as a job.
+          `read` and `subscribe` see it at once.
+        - `dedup_id` makes queues skip the message if a recent one had the same id.
 
         Retries never store a message twice. Concurrent sends from several tasks are batched; to send many messages from
         one task, use `send_many` or `buffered`.
@@ -229,6 +277,7 @@ class AsyncTopic(TopicHandle[T]):
         the message may have been stored; after any other error it was not. Cancelling the call does not withdraw the
         message.
         """
+        headers = with_job_headers(headers, delay, due, dedup_id)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
         return await self._session().send(self._codec.topic, message)
 
@@ -239,16 +288,19 @@ class AsyncTopic(TopicHandle[T]):
         key: Key | Callable[[T], Key | None] | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
     ) -> int:
         """Store all values of `items` in batches, and return their number once all are durable.
 
         `items` is an iterable or an async iterable. It can be of any length, because it is consumed only as fast as the
         broker accepts messages. `key` is one key for all messages, or a function that returns the key for a value.
-        `headers` and `partition` apply to all messages, and have the same meaning as in `send`.
+        The other arguments apply to all messages, and have the same meaning as in `send`.
 
         The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
         """
         check_several(items, "send_many")
+        headers = with_job_headers(headers, delay, due, None)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         pending = self._session().buffer(self._codec)
         with noting_progress(pending):
@@ -322,6 +374,41 @@ class AsyncTopic(TopicHandle[T]):
         """
         return self._open(self._plan_subscription(group, start, timeout, partition, auto_commit), group, auto_commit)
 
+    def jobs(
+        self,
+        group: str,
+        *,
+        timeout: Duration | None = None,
+        prefetch: int = 0,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+    ) -> AsyncJobs[T]:
+        """Return an async iterator over the topic's messages as jobs, which the workers of `group` share.
+
+            async for job in emails.jobs(group="mailers"):
+                async with job:
+                    await deliver(job.value)
+
+        - `timeout` ends the iteration after this many seconds without a job. By default it never ends.
+        - `prefetch` takes up to this many jobs at once, in the request that acknowledges the last one. This is faster
+          for short jobs, but other workers cannot have them while they wait their turn.
+        - `lock_time` is how soon the jobs of this worker are handed out again if it dies. The default is the group's.
+        - `name` is shown beside the worker's jobs. The default is the host's name and the process id.
+        - `raise_errors` lets an exception in `async with job:` propagate after the retry, instead of logging it.
+
+        The topic and the queue are created if they do not exist. A message whose value does not have the topic's type
+        is logged and becomes a dead letter. A job that the program drops without acknowledging it is retried.
+
+        The iteration raises `GroupInUse` if the group reads logs, and `UnknownTopic` if the topic is deleted. It raises
+        `TimedOut` if the broker is unreachable for longer than the client's `timeout`, except that a worker without a
+        `timeout` of its own that has once reached the broker waits for it to come back.
+        """
+        from logmq.api.asynchronous_jobs import AsyncJobs  # noqa: PLC0415 - most programs only send and read
+
+        options = JobOptions(group, timeout, prefetch, lock_time, name, raise_errors)
+        return AsyncJobs(options, self._codec, self._session)
+
     def _open(self, plan: ReadPlan, group: str | None, auto_commit: bool) -> AsyncSubscription[T]:
         session = self._session()
         return AsyncSubscription(session.feed(plan, group, auto_commit=auto_commit), self._codec, session, self)
@@ -346,6 +433,9 @@ class AsyncBuffer(Generic[T]):
         headers: Headers | None = None,
         timestamp: datetime | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
     ) -> None:
         """Add a message, which is sent within a few milliseconds. The arguments are the same as for `AsyncTopic.send`.
 
@@ -353,6 +443,8 @@ class AsyncBuffer(Generic[T]):
 
         Raises `TypeError` for an argument of the wrong type, and `SendError` if an earlier message has failed.
         """
+        if delay is not None or due is not None or dedup_id is not None:  # without a call, as this is a hot path
+            headers = with_job_headers(headers, delay, due, dedup_id)
         if self._pending.add(value, key, headers, timestamp, partition):
             await self._pending.drain()
 

@@ -7,22 +7,25 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from logmq.api import buffer
 from logmq.api.feed import ReadPlan, RecordFeed
 from logmq.api.group_feed import GroupFeed
-from logmq.api.handles import FeedReader, Headers, Key, TopicHandle, TransactionBlock, noting_progress
+from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, noting_progress
 from logmq.api.log import Log, Position
 from logmq.api.record import Receipt, Record
 from logmq.api.runner import Runners, SessionThread
 from logmq.api.session import ClientSession
 from logmq.api.settings import TIMEOUT_S, check_timeout, seeds_of
-from logmq.api.values import ValueCodec, bytes_of
+from logmq.api.values import Duration, ValueCodec, bytes_of, with_job_headers
 from logmq.arguments import check_count, check_several
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed
 from logmq.clock import SYSTEM_CLOCK
+
+if TYPE_CHECKING:
+    from logmq.api.blocking_jobs import Jobs
 
 T = TypeVar("T")
 
@@ -98,6 +101,9 @@ class Topic(TopicHandle[T]):
         headers: Headers | None = None,
         timestamp: datetime | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
     ) -> Receipt:
         """Store one message, and return its partition and offset once it is durable.
 
@@ -106,6 +112,9 @@ class Topic(TopicHandle[T]):
         - `headers` is a dict, or a list of `(name, value)` pairs.
         - `timestamp` defaults to the current time. A naive `datetime` is local time.
         - `partition` overrides the choice of the partition.
+        - `delay` (seconds or a `timedelta`) or `due` (a `datetime`) says when queues may hand the message out as a job.
+          `read` and `subscribe` see it at once.
+        - `dedup_id` makes queues skip the message if a recent one had the same id.
 
         Retries never store a message twice. Concurrent sends from several threads are batched; to send many messages
         from one thread, use `send_many` or `buffered`.
@@ -115,6 +124,7 @@ class Topic(TopicHandle[T]):
         the message may have been stored; after any other error it was not. Interrupting the call does not withdraw the
         message.
         """
+        headers = with_job_headers(headers, delay, due, dedup_id)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
         runner = self._runner()
         return runner.call(runner.session.send(self._codec.topic, message))
@@ -126,16 +136,19 @@ class Topic(TopicHandle[T]):
         key: Key | Callable[[T], Key | None] | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
     ) -> int:
         """Store all values of `items` in batches, and return their number once all are durable.
 
         `items` can be of any length, because it is consumed only as fast as the broker accepts messages. `key` is one
-        key for all messages, or a function that returns the key for a value. `headers` and `partition` apply to all
+        key for all messages, or a function that returns the key for a value. The other arguments apply to all
         messages, and have the same meaning as in `send`.
 
         The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
         """
         check_several(items, "send_many")
+        headers = with_job_headers(headers, delay, due, None)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         runner = self._runner()
         pending = runner.session.buffer(self._codec, runner.call_soon)
@@ -203,6 +216,41 @@ class Topic(TopicHandle[T]):
         """
         return self._open(self._plan_subscription(group, start, timeout, partition, auto_commit), group, auto_commit)
 
+    def jobs(
+        self,
+        group: str,
+        *,
+        timeout: Duration | None = None,
+        prefetch: int = 0,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+    ) -> Jobs[T]:
+        """Return an iterator over the topic's messages as jobs, which the workers of `group` share.
+
+            for job in emails.jobs(group="mailers"):
+                with job:
+                    deliver(job.value)
+
+        - `timeout` ends the iteration after this many seconds without a job. By default it never ends.
+        - `prefetch` takes up to this many jobs at once, in the request that acknowledges the last one. This is faster
+          for short jobs, but other workers cannot have them while they wait their turn.
+        - `lock_time` is how soon the jobs of this worker are handed out again if it dies. The default is the group's.
+        - `name` is shown beside the worker's jobs. The default is the host's name and the process id.
+        - `raise_errors` lets an exception in `with job:` propagate after the job was retried, instead of logging it.
+
+        The topic and the queue are created if they do not exist. A message whose value does not have the topic's type
+        is logged and becomes a dead letter. A job that the program drops without acknowledging it is retried.
+
+        The iteration raises `GroupInUse` if the group reads logs, and `UnknownTopic` if the topic is deleted. It raises
+        `TimedOut` if the broker is unreachable for longer than the client's `timeout`, except that a worker without a
+        `timeout` of its own that has once reached the broker waits for it to come back.
+        """
+        from logmq.api.blocking_jobs import Jobs  # noqa: PLC0415 - most programs only send and read
+
+        options = JobOptions(group, timeout, prefetch, lock_time, name, raise_errors)
+        return Jobs(options, self._codec, self._runner)
+
     def _open(self, plan: ReadPlan, group: str | None, auto_commit: bool) -> Subscription[T]:
         runner = self._runner()
 
@@ -231,6 +279,9 @@ class Buffer(Generic[T]):
         headers: Headers | None = None,
         timestamp: datetime | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
     ) -> None:
         """Add a message, which is sent within a few milliseconds. The arguments are the same as for `Topic.send`.
 
@@ -238,6 +289,8 @@ class Buffer(Generic[T]):
 
         Raises `TypeError` for an argument of the wrong type, and `SendError` if an earlier message has failed.
         """
+        if delay is not None or due is not None or dedup_id is not None:  # without a call, as this is a hot path
+            headers = with_job_headers(headers, delay, due, dedup_id)
         if self._pending.add(value, key, headers, timestamp, partition):
             self._runner.call(self._pending.drain())
 

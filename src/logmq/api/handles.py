@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from logmq.api import positions
 from logmq.api.buffer import SendBuffer
@@ -14,7 +14,7 @@ from logmq.api.group_feed import GroupFeed
 from logmq.api.record import Record
 from logmq.api.session import ClientSession
 from logmq.api.transactions import Draft
-from logmq.api.values import ValueCodec, group_name
+from logmq.api.values import Duration, ValueCodec, group_name, with_job_headers
 from logmq.arguments import check_count, check_seconds, checked
 from logmq.client.errors import ClientClosed
 
@@ -22,6 +22,17 @@ T = TypeVar("T")
 
 Key: TypeAlias = str | bytes
 Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
+
+
+class JobOptions(NamedTuple):
+    """The arguments of `Topic.jobs`, before they are checked."""
+
+    group: str
+    timeout: Duration | None
+    prefetch: int
+    lock_time: Duration | None
+    name: str | None
+    raise_errors: bool
 
 
 class TopicHandle(Generic[T]):
@@ -127,6 +138,9 @@ class TransactionBlock:
         headers: Headers | None = None,
         timestamp: datetime | None = None,
         partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
     ) -> None:
         """Add a message to the transaction. Nothing is sent before the block ends.
 
@@ -135,6 +149,7 @@ class TransactionBlock:
         """
         if not isinstance(topic, TopicHandle):
             raise TypeError(f"topic must be a handle from log.topic(...), not {type(topic).__name__}")
+        headers = with_job_headers(headers, delay, due, dedup_id)
         self._open_draft().send(topic._codec, value, key, headers, timestamp, partition)
 
     def consumed(self, messages: Record[Any] | Iterable[Record[Any]]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
 
 if TYPE_CHECKING:
@@ -11,9 +11,12 @@ if TYPE_CHECKING:
 
     from logmq.api.admin import Admin
     from logmq.api.blocking import Topic, Transaction
+    from logmq.api.blocking_jobs import Queue, Worker
+    from logmq.api.job_reports import QueueInfo
     from logmq.api.positions import Offset
     from logmq.api.record import GroupInfo, TopicInfo
     from logmq.api.runner import SessionThread
+    from logmq.api.values import Duration
 
 T = TypeVar("T")
 
@@ -139,6 +142,44 @@ class Log(ABC):
         Raises `UnknownGroup` if it does not exist, and `GroupHasMembers` if it has active members.
         """
         self._administer(lambda admin: admin.delete_group(name))
+
+    def worker(
+        self,
+        group: str,
+        topics: Iterable[str | Topic[Any]] = (),
+        *,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+    ) -> Worker:
+        """Return a `Worker`, which takes the jobs of `group` in batches and from several topics.
+
+        `topics` are handles, or names for values that are bytes. The other arguments are those of `Topic.jobs`, which
+        is simpler if you work on one job at a time.
+        """
+        from logmq.api.blocking_jobs import Worker  # noqa: PLC0415
+        from logmq.api.job_handles import work_plan  # noqa: PLC0415
+
+        return Worker(work_plan(group, name, lock_time), topics, self._runner, raise_errors=raise_errors)
+
+    @overload
+    def queue(self, group: str, topic: str) -> Queue[bytes]: ...
+    @overload
+    def queue(self, group: str, topic: Topic[T]) -> Queue[T]: ...
+    def queue(self, group: str, topic: str | Topic[Any]) -> Queue[Any]:
+        """Return a `Queue` handle for counting, listing, retrying and cancelling the jobs of `group` in `topic`.
+
+        This makes no request. `topic` is a handle, or a name for values that are bytes.
+        """
+        from logmq.api.blocking_jobs import Queue  # noqa: PLC0415
+
+        return Queue(group, topic, self._runner)
+
+    def queues(self, group: str | None = None) -> list[QueueInfo]:
+        """Return the queues of `group`, or all that the user may see, sorted by group and topic."""
+        from logmq.api.queue_admin import all_queues  # noqa: PLC0415
+
+        return self._administer(lambda admin: all_queues(admin, group))
 
     def _administer(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         runner = self._runner()

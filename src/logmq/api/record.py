@@ -19,6 +19,16 @@ class Receipt(NamedTuple):
     partition: int
     offset: int
 
+    @property
+    def id(self) -> str:
+        """The id that the message has as a job, such as `0-17` for offset 17 of partition 0."""
+        return f"{self.partition}-{self.offset}"
+
+
+def time_of(time_ms: int) -> datetime:
+    """The time in UTC for milliseconds since 1970."""
+    return _EPOCH + timedelta(milliseconds=time_ms)
+
 
 class Record(Struct, Generic[T_co], eq=False, gc=False):
     """A message that was read from a topic.
@@ -55,7 +65,7 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
     @property
     def timestamp(self) -> datetime | None:
         """The time of the message in UTC; None if it was stored without one."""
-        return None if self.timestamp_ms is None else _EPOCH + timedelta(milliseconds=self.timestamp_ms)
+        return None if self.timestamp_ms is None else time_of(self.timestamp_ms)
 
     def _contents(self) -> tuple[object, ...]:
         value = _VALUE.__get__(self)

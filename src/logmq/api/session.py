@@ -25,6 +25,7 @@ from logmq.client.errors import ClientClosed, PartitionLost
 
 if TYPE_CHECKING:
     from logmq.api.admin import Admin
+    from logmq.api.workers import Workers
 
 
 class _Awaited(asyncio.Future[Receipt]):
@@ -46,6 +47,7 @@ class ClientSession:
         self._loop = asyncio.get_running_loop()
         self._cluster = ClusterClient(seeds, timeout_s)
         self._now_ms = now_ms
+        self._new_session = partial(ClientSession, seeds, timeout_s, now_ms)
         self._routes: dict[str, Route] = {}
         self._opening = Tasks()
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
@@ -63,6 +65,13 @@ class ClientSession:
         from logmq.api.admin import Admin  # noqa: PLC0415 - most programs only send and read
 
         return Admin(self._cluster, self._routes, self._now_ms)
+
+    @cached_property
+    def workers(self) -> Workers:
+        """Everything for taking jobs."""
+        from logmq.api.workers import Workers  # noqa: PLC0415 - most programs only send and read
+
+        return Workers(self._cluster, self._new_session)
 
     async def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message; returns its place once it is durable."""
@@ -104,6 +113,8 @@ class ClientSession:
                 for error in filter(None, flushed):
                     raise error
         finally:
+            if "workers" in vars(self):
+                await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()
             await self._sender.close()
             for feed in self._feeds:

@@ -5,20 +5,24 @@ An argument of the wrong type raises TypeError. Nothing is converted silently, e
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from datetime import datetime
-from typing import Any, get_origin, is_typeddict
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any, TypeAlias, get_origin, is_typeddict
 
 import msgspec
 
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
-from logmq.arguments import check_count, checked, payload_bytes
+from logmq.arguments import check_count, check_seconds, checked, payload_bytes
 from logmq.client.errors import DecodeError
 from logmq.errors import InvalidGroupName
-from logmq.limits import GROUP_NAME_SIZE_MAX
+from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
 from logmq.model import check_topic_name
+from logmq.records import job_headers
 from logmq.records.records import encode_headers
+
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a `timedelta`."""
 
 
 class Outgoing(msgspec.Struct, gc=False):
@@ -97,14 +101,55 @@ def bytes_of(value: object, name: str) -> bytes:
     return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else payload_bytes(value, name)
 
 
-def _headers(headers: object) -> bytes:
+def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object) -> Any:
+    """The headers of a message together with those for its arguments as a job. Raises: TypeError, ValueError."""
+    if delay is None and due is None and dedup_id is None:
+        return headers
+    pairs = [] if headers is None else list(_header_pairs(headers))
+    if delay is not None and due is not None:
+        raise ValueError("use either delay= or due=, not both")
+    if delay is not None:
+        pairs.append((job_headers.DELAY, f"{duration_ms(delay, 'delay', 0, JOB_DELAY_MAX_MS)}ms"))
+    if due is not None:
+        pairs.append((job_headers.DUE, str(milliseconds(checked(due, datetime, "due")))))
+    if dedup_id is not None:
+        if not 0 < len(raw_id := bytes_of(dedup_id, "dedup_id")) <= JOB_DEDUP_ID_SIZE_MAX:
+            raise ValueError(f"dedup_id must have 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes, not {len(raw_id)}")
+        pairs.append((job_headers.DEDUP_ID, raw_id))
+    return pairs
+
+
+def duration_ms(duration: object, name: str, least_ms: int, most_ms: int) -> int:
+    """The milliseconds of a `Duration` that must lie in a range. Raises: TypeError, ValueError."""
+    seconds = _seconds(duration, name)
+    if not least_ms <= seconds * 1000 <= most_ms:
+        raise ValueError(f"{name} must be from {least_ms / 1000:g} to {most_ms // 1000} seconds, not {seconds:g}")
+    return round(seconds * 1000)
+
+
+def wait_seconds(timeout: object) -> float | None:
+    """The seconds of a timeout that is a `Duration` or None. Raises: TypeError, ValueError."""
+    return None if timeout is None else _seconds(timeout, "timeout")
+
+
+def _seconds(duration: Any, name: str) -> float:
+    seconds: float = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    check_seconds(seconds, name)
+    return seconds
+
+
+def _header_pairs(headers: object) -> Sequence[tuple[Any, Any]]:
     pairs = list(headers.items()) if isinstance(headers, Mapping) else headers
     if not isinstance(pairs, list | tuple) or not all(isinstance(one, tuple) and len(one) == 2 for one in pairs):
         raise TypeError(f"headers must be a dict or a list of (name, value) tuples, not {type(headers).__name__}")
+    return pairs
+
+
+def _headers(headers: object) -> bytes:
     return encode_headers(
         [
             (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
-            for name, value in pairs
+            for name, value in _header_pairs(headers)
         ]
     )
 

@@ -49,6 +49,16 @@ _KINDS: Mapping[str, type[errors.LogMQError]] = {
     "KEY_MISSING": errors.KeyMissing,
     "TOO_MANY_TOPICS": errors.TooManyTopics,
     "TOO_MANY_PARTITIONS": errors.TooManyPartitions,
+    "UNKNOWN_QUEUE": errors.UnknownQueue,
+    "UNKNOWN_JOB": errors.UnknownJob,
+    "GROUP_IN_USE": errors.GroupInUse,
+    "LOCK_LOST": errors.LockLost,
+    "JOB_FINISHED": errors.JobFinished,
+    "WRONG_JOB_STATE": errors.WrongJobState,
+    "TOO_MANY_QUEUES": errors.TooManyQueues,
+    "INVALID_JOB_ID": errors.InvalidJobId,
+    "INVALID_JOB_HEADER": errors.InvalidJobHeader,
+    "INVALID_JOB_REQUEST": errors.InvalidJobRequest,
     "NOT_AUTHORIZED": errors.NotAuthorized,
     "NOT_AUTHENTICATED": errors.NotAuthenticated,
     "AUTHENTICATION_FAILED": errors.AuthenticationFailed,
@@ -177,6 +187,12 @@ class ClientClosed(ClientError):
 
     def __init__(self, message: str = "the client is closed") -> None:
         Exception.__init__(self, message)
+
+
+def refusal_of(class_names: Sequence[str], reason: str) -> ServerError:
+    """The error for one that the broker has described by the names of its classes, the most specific first."""
+    codes = (code for name in class_names for code, kind in _KINDS.items() if kind.__name__ == name)
+    return ServerError(next(codes, "INTERNAL"), reason)
 
 
 def _with_kind(declared: type[E], code: str) -> type[E]:

@@ -65,8 +65,8 @@ class Awaited:
         self._call(self._inner.__aenter__)
         return self
 
-    def __exit__(self, *error: object) -> None:
-        self._call(self._inner.__aexit__, *error)
+    def __exit__(self, *error: object) -> Any:
+        return self._call(self._inner.__aexit__, *error)
 
     def __iter__(self) -> Awaited:
         return self
@@ -82,7 +82,10 @@ class Awaited:
             return await result if inspect.isawaitable(result) else result
 
         result = asyncio.run_coroutine_threadsafe(call(), self._loop).result()
-        return Awaited(result, self._loop) if type(result).__module__ == "logmq.api.asynchronous" else result
+        return [self._wrapped(one) for one in result] if type(result) is list else self._wrapped(result)
+
+    def _wrapped(self, result: Any) -> Any:
+        return Awaited(result, self._loop) if type(result).__module__.startswith("logmq.api.asynchronous") else result
 
 
 def until(is_so: Callable[[], object]) -> None:

@@ -84,7 +84,7 @@ class ClusterClient:
 
     async def ask_any(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> tuple[Address, Any]:
         """Send a request that every broker can answer; returns the broker and its response."""
-        with self._any_broker() as address:
+        with self.any_broker() as address:
             link = None
             try:
                 link = await self.links.to(address, timeout_s)
@@ -110,7 +110,7 @@ class ClusterClient:
     @asynccontextmanager
     async def http(self, timeout_s: float) -> AsyncIterator[HttpLink]:
         """An HTTP connection to any broker, for what Kafka's protocol has no request for."""
-        with self._any_broker() as address:
+        with self.any_broker() as address:
             while self._idle_http and self._idle_http[-1][0] != address:
                 await self._idle_http.pop()[1].close()
             link = self._idle_http.pop()[1] if self._idle_http else HttpLink(address, timeout_s)
@@ -126,7 +126,7 @@ class ClusterClient:
                     await link.close()
 
     @contextmanager
-    def _any_broker(self) -> Iterator[Address]:
+    def any_broker(self) -> Iterator[Address]:
         """The broker that answered last. If it fails, the next one takes its place."""
         address = self._current
         try:

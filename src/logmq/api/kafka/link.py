@@ -44,7 +44,7 @@ class KafkaLink(asyncio.Protocol):
 
     async def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
         """The response to a request. Raises: ConnectionLost, also after `timeout_s`; ProtocolViolation."""
-        data = await self._exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
+        data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
         try:
             return api.response.read(data, after_tags(data, 0))[0]
         except (IndexError, struct.error):
@@ -52,7 +52,7 @@ class KafkaLink(asyncio.Protocol):
 
     async def log_in(self, login: Login, timeout_s: float) -> None:
         """Log in with SASL PLAIN. Raises: AuthenticationFailed, and as `ask`."""
-        await self._exchange(*_SASL_HANDSHAKE, timeout_s)
+        await self.exchange(*_SASL_HANDSHAKE, timeout_s)
         message = f"\0{login.user}\0{login.password}".encode()
         answer = await self.ask(SASL_AUTHENTICATE, {"message": message}, timeout_s)
         check(answer.code, f"user {login.user!r}", answer.reason)
@@ -61,7 +61,17 @@ class KafkaLink(asyncio.Protocol):
         """Close the connection; requests in flight get ConnectionLost."""
         self._lose("this program closed it")
 
-    async def _exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> bytes:
+    async def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> bytes:
+        """The undecoded response to an encoded request. Raises: as `ask`."""
+        response = self.post(key, version, body)
+        timer = self._loop.call_later(timeout_s, self._lose, f"no answer within {timeout_s:.3g} s")
+        try:
+            return await response
+        finally:
+            timer.cancel()
+
+    def post(self, key: int, version: int, body: bytes) -> asyncio.Future[bytes]:
+        """Send an encoded request. Cancelling the future drops its response. Raises: ConnectionLost."""
         if not self.is_open or self._transport is None or self._transport.is_closing():
             raise ConnectionLost(f"the connection to {self._address} is lost")
         name, correlation = self._client_id, self._sent_count & 0x7FFFFFFF
@@ -70,11 +80,7 @@ class KafkaLink(asyncio.Protocol):
         self._sent_count += 1
         response: asyncio.Future[bytes] = self._loop.create_future()
         self._waiting.append(response)
-        timer = self._loop.call_later(timeout_s, self._lose, f"no answer within {timeout_s:.3g} s")
-        try:
-            return await response
-        finally:
-            timer.cancel()
+        return response
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""

@@ -1,0 +1,105 @@
+"""What the API returns about queues: their counts, their jobs and their settings."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from typing import Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
+
+from logmq.api.record import Record
+from logmq.api.values import Duration, ValueCodec
+
+T_co = TypeVar("T_co", covariant=True)
+
+JobStateName: TypeAlias = Literal["ready", "delayed", "running", "dead"]
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerInfo:
+    """A worker that holds jobs or waits for one. `since` is when it took the oldest of its `running` jobs."""
+
+    name: str
+    running: int
+    since: datetime | None
+
+
+@dataclass(frozen=True, slots=True)
+class QueueInfo:
+    """A queue, with the number of its jobs in each state.
+
+    `oldest_ready` is the time since which the oldest ready job has been waiting, and `next_due` the time at which the
+    next delayed job becomes ready. `problems` are for an operator to look into.
+    """
+
+    group: str
+    topic: str
+    ready: int
+    delayed: int
+    running: int
+    dead: int
+    oldest_ready: datetime | None
+    next_due: datetime | None
+    dead_letter_topic: str | None
+    workers: list[WorkerInfo]
+    problems: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class JobInfo(Generic[T_co]):
+    """A job that is not finished. `attempts` includes a running one, and `error` says why the last one failed.
+
+    `time` is when the job became ready, is due, started or died, depending on its `state`. `worker` holds it if it is
+    running. `message` is `None` if it can no longer be read.
+    """
+
+    id: str
+    state: JobStateName
+    attempts: int
+    time: datetime | None
+    error: str | None
+    worker: str | None
+    message: Record[T_co] | None
+
+    def _typed(self, codec: ValueCodec) -> JobInfo[Any]:
+        return self if self.message is None else replace(self, message=codec.typed(self.message))
+
+
+@dataclass(frozen=True, slots=True)
+class QueueSettings:
+    """The settings of a group, which apply to all its queues. `Queue.configure` changes them."""
+
+    max_attempts: int
+    """How many attempts a job gets before it becomes a dead letter."""
+    backoff: timedelta
+    """The wait after the first failed attempt. It doubles with each further one."""
+    max_backoff: timedelta
+    """The longest wait between two attempts."""
+    lock_time: timedelta
+    """How soon the jobs of a worker that has died are handed out again."""
+    key_order: bool
+    """Whether the jobs of each key run one at a time, in order."""
+    max_in_progress: int | None
+    """How many jobs of one topic may run at once, across all workers."""
+    dedup_window: timedelta
+    """For how long a `dedup_id` keeps later messages with the same id out of the queue."""
+    dead_letter_topic: str
+    """The name of a topic, `"*"` for one that the broker creates for each queue, or `"none"` to discard dead jobs."""
+    hold_retention: bool
+    """Whether retention and compaction wait for unfinished jobs."""
+    start: str
+    """Where a new queue starts in its topic: `"earliest"`, `"latest"`, or a time ago such as `"by_duration:PT1H"`."""
+
+
+class SettingChanges(TypedDict, total=False):
+    """The keyword arguments of `Queue.configure`."""
+
+    max_attempts: int | None
+    backoff: Duration | None
+    max_backoff: Duration | None
+    lock_time: Duration | None
+    key_order: bool | None
+    max_in_progress: int | None
+    dedup_window: Duration | None
+    dead_letter_topic: str | None
+    hold_retention: bool | None
+    start: str | None

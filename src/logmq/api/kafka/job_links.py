@@ -1,0 +1,109 @@
+"""Connections for the requests of workers, which `protocols/kafka/job_messages.py` describes.
+
+A broker answers the requests of a connection one after the other, and these wait for jobs or for the disk. So each one
+has a connection to itself while it is under way, and a worker that does one thing at a time needs only one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+import msgspec
+
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
+from logmq.client.address import Address
+from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
+from logmq.errors import LogMQError
+from logmq.protocols.kafka.api import ACKNOWLEDGE_JOBS, TAKE_JOBS
+from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
+
+_ENCODER = msgspec.msgpack.Encoder()
+_DECODER = msgspec.msgpack.Decoder(JobsResponse)
+_NOTHING = _ENCODER.encode(JobsRequest("", [], None))
+_UNSUPPORTED = b"\x00\x23"
+"""The whole response of a broker that does not know the request."""
+_IDLE_LINKS_MAX = 256
+
+
+class JobLinks:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, cluster: ClusterClient) -> None:
+        self._cluster = cluster
+        self._idle: dict[Address, list[KafkaLink]] = {}
+        self._coordinators: dict[str, Address] = {}
+
+    async def ask(
+        self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None = None
+    ) -> JobsResponse:
+        """Make one attempt at a request. A wait for jobs ends early once `stop` is done. Raises: LogMQError."""
+        try:
+            if (address := self._coordinators.get(request.group)) is not None:
+                return await self._ask(address, request, timeout_s, stop)
+            with self._cluster.any_broker() as address:
+                return await self._ask(address, request, timeout_s, stop)
+        except LogMQError:
+            self._coordinators.pop(request.group, None)
+            raise
+
+    def close(self) -> None:
+        """Close the connections that are not in use."""
+        while self._idle:
+            for link in self._idle.popitem()[1]:
+                link.close()
+
+    async def _ask(
+        self, address: Address, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
+    ) -> JobsResponse:
+        link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s)
+        data = await _exchange(link, request, timeout_s, stop)
+        if len(idle := self._idle.setdefault(address, [])) < _IDLE_LINKS_MAX:
+            idle.append(link)
+        else:
+            link.close()
+        response = _decoded(data, address)
+        if response.error is not None:
+            raise refusal_of(response.error.kinds, response.error.sentence)
+        if response.coordinator is not None:
+            host, port = response.coordinator
+            self._coordinators[request.group] = replace(address, host=host, port=port)
+        return response
+
+    def _idle_link(self, address: Address) -> KafkaLink | None:
+        idle = self._idle.get(address)
+        while idle:
+            if (link := idle.pop()).is_open:
+                return link
+        return None
+
+
+async def _exchange(
+    link: KafkaLink, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
+) -> bytes:
+    def end_wait(_: object) -> None:
+        with suppress(ConnectionLost):
+            link.post(TAKE_JOBS, 0, _NOTHING).cancel()
+
+    if stop is not None:
+        stop.add_done_callback(end_wait)
+    try:
+        key = ACKNOWLEDGE_JOBS if request.acks else TAKE_JOBS
+        return await link.exchange(key, 0, _ENCODER.encode(request), timeout_s)
+    except BaseException:
+        link.close()  # which makes the broker stop waiting for jobs
+        raise
+    finally:
+        if stop is not None:
+            stop.remove_done_callback(end_wait)
+
+
+def _decoded(data: bytes, address: Address) -> JobsResponse:
+    if data == _UNSUPPORTED:
+        raise ServerError("BAD_REQUEST", f"the broker at {address} has no work queues; upgrade it")
+    try:
+        return _DECODER.decode(data)
+    except ValueError as error:
+        raise ProtocolViolation(f"the server at {address} sent a malformed response: {error}") from None

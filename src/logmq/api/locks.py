@@ -1,0 +1,93 @@
+"""Renews the locks of the jobs that workers hold, three times within each lock time.
+
+It must not run on a thread that runs the program's code, which may block for longer than a lock lasts. So it can serve
+the workers of other event loops, of which it only uses `plan` and `held`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING
+
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.job_links import JobLinks
+from logmq.api.kafka.retry import is_transient
+from logmq.api.tasks import Tasks
+from logmq.broker.queues.jobs import Ack, Outcome
+from logmq.client.errors import refusal_of
+from logmq.errors import InvalidJobRequest, LogMQError
+from logmq.protocols.kafka.job_messages import JobsRequest
+
+if TYPE_CHECKING:
+    from logmq.api.worker import Hold, JobWorker
+
+_log = logging.getLogger("logmq.jobs")
+
+_RENEWALS_PER_LOCK = 3
+_RETRY_S = 0.25
+_ACKS_MAX = 10_000
+
+
+class LockKeeper:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, cluster: ClusterClient, links: JobLinks) -> None:
+        self._cluster = cluster
+        self._links = links
+        self._tasks = Tasks()
+        self._renewing: dict[JobWorker, asyncio.Task[None]] = {}
+
+    def keep(self, worker: JobWorker, lock_s: float) -> None:
+        """From now on renew a worker's locks, the shortest of which lasts `lock_s`. With 0, stop doing so."""
+        if (task := self._renewing.pop(worker, None)) is not None:
+            task.cancel()
+        if lock_s:
+            first_s = lock_s / _RENEWALS_PER_LOCK if task is None else 0  # restarting must not postpone older locks
+            self._renewing[worker] = self._tasks.start(self._renew_forever(worker, first_s, lock_s))
+
+    async def close(self) -> None:
+        """Stop renewing."""
+        await self._tasks.cancel()
+
+    async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
+        interval_s, problem = lock_s / _RENEWALS_PER_LOCK, ""
+        while True:
+            await asyncio.sleep(pause_s)
+            pause_s = interval_s
+            try:
+                await self._renew(worker, interval_s)
+            except LogMQError as error:
+                if is_transient(error):
+                    pause_s = min(interval_s, _RETRY_S)
+                elif problem != (problem := str(error)):
+                    _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
+
+    async def _renew(self, worker: JobWorker, interval_s: float) -> None:
+        by_lock: dict[tuple[str, int, int], list[Hold]] = {}
+        for hold in [one for one in list(worker.held) if one.error is None]:
+            by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
+        parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
+        while parts:
+            parts = await self._extend(worker, parts[:_ACKS_MAX], timeout_s) + parts[_ACKS_MAX:]
+
+    async def _extend(self, worker: JobWorker, parts: list[list[Hold]], timeout_s: float) -> list[list[Hold]]:
+        """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
+        acks = [
+            Ack(part[0].topic, part[0].partition, [one.record.offset for one in part], Outcome.EXTEND, part[0].token)
+            for part in parts
+        ]
+        response = await self._links.ask(JobsRequest(worker.plan.group, acks, None), timeout_s)
+        again = []
+        for part, refusal in zip(parts, response.refusals, strict=True):
+            if refusal is None:
+                continue
+            error = refusal_of(refusal.kinds, refusal.sentence)
+            if isinstance(error, InvalidJobRequest) or is_transient(error):  # the locks are still held
+                raise error
+            if len(part) > 1:
+                again += [[hold] for hold in part if hold.ack is None]
+            elif part[0].ack is None:
+                part[0].error = error
+                _log.warning("cannot renew a lock: %s", error)
+        return again

@@ -1,0 +1,96 @@
+"""TakeJobs (10000) and AcknowledgeJobs (10001), LogMQ's own requests. `job_messages.py` describes them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.errors import LogMQError, NotAuthorized
+from logmq.peers.failures import failure_of
+from logmq.protocols.jobs import require_work
+from logmq.protocols.kafka.api import OWN_APIS
+from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.counting import requests_of
+from logmq.protocols.kafka.errors import group_code
+from logmq.protocols.kafka.framing import BadFrame, Frame, respond
+from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
+
+_DECODER = msgspec.msgpack.Decoder(JobsRequest)
+_ENCODER = msgspec.msgpack.Encoder()
+
+
+async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
+    """Wait for jobs. The connection cancels this to end the wait, and the worker then gets no jobs."""
+    request, response = _request(frame), JobsResponse()
+    try:
+        with suppress(asyncio.CancelledError):
+            if (bucket := context.session.rates.fetch) is not None:
+                await bucket.paid()
+            if request.take is not None:
+                response.taken = await _take(request.group, request.take, context)
+                response.coordinator = _coordinator(request.group, context)
+    except LogMQError as error:
+        _fail(frame, response, error, context)
+    return respond(frame, _ENCODER.encode(response))
+
+
+async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
+    """Apply acknowledgements, and answer when they are durable."""
+    request, response = _request(frame), JobsResponse()
+    try:
+        require_work(context.access, request.group, {ack.topic for ack in request.acks})
+        errors = await context.broker.queues.acknowledge(request.group, "", request.acks)
+    except LogMQError as error:
+        _fail(frame, response, error, context)
+    else:
+        response.refusals = [None if refusal is None else failure_of(refusal) for refusal in errors]
+        bucket = context.session.rates.fetch
+        if request.take is not None and (bucket is None or not bucket.delay()):
+            with suppress(LogMQError):  # the worker's next TakeJobs gets the error
+                response.taken = await _take(request.group, replace(request.take, wait_ms=0), context)
+        response.coordinator = _coordinator(request.group, context)
+    return respond(frame, _ENCODER.encode(response))
+
+
+def _request(frame: Frame) -> JobsRequest:
+    try:
+        return _DECODER.decode(memoryview(frame.data)[frame.position :])
+    except (ValueError, RecursionError) as error:
+        raise BadFrame(f"malformed {OWN_APIS[frame.key].title} request: {error}") from None
+
+
+async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
+    require_work(context.access, group, request.topics)
+    queues, bucket = context.broker.queues, context.session.rates.fetch
+    if bucket is not None:  # at most the quota of one second
+        request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
+    taken = await queues.take(group, replace(request, is_kafka=False) if request.is_kafka else request)
+    try:
+        require_work(context.access, group, request.topics)
+    except NotAuthorized:
+        unsent = [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]
+        await queues.acknowledge(group, "", unsent)
+        raise
+    if bucket is not None:
+        bucket.spend(sum([len(one.data) for one in taken]))
+    return taken
+
+
+def _coordinator(group: str, context: KafkaContext) -> tuple[str, int] | None:
+    """The address of the broker that has the group's queues, unless it is this one."""
+    if context.broker.alone:
+        return None
+    leader_id = context.leader_id(context.broker.queues.coordinators.partition_of(group))
+    others = [node for node in context.nodes if node.node_id == leader_id != context.node.node_id]
+    return (others[0].host, others[0].port) if others else None
+
+
+def _fail(frame: Frame, response: JobsResponse, error: LogMQError, context: KafkaContext) -> None:
+    response.error, code = failure_of(error), group_code(error).name.upper()
+    requests_of(frame.key, context).failed(code)
+    if isinstance(error, NotAuthorized):
+        context.security.audit.refused(context.session, OWN_APIS[frame.key].name, code)

@@ -1,0 +1,35 @@
+"""The bodies of TakeJobs and AcknowledgeJobs, the requests with which the Python API works on queues.
+
+Kafka's share requests have no field for a delay, a reason or a lock time, and need a membership with heartbeats. These
+two use Kafka's framing, login and request header (without tagged fields), and have a MessagePack array as their body.
+New fields go at the end, with a default. Any broker of a cluster answers them.
+
+TakeJobs is a long poll. It ends early, with an ordinary response, as soon as another request follows on its connection.
+So a worker can stop waiting without losing jobs that were already on their way to it.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from logmq.broker.queues.jobs import Ack, Taken, TakeRequest
+from logmq.peers.failures import EncodedError
+
+
+class JobsRequest(Struct, frozen=True, array_like=True):
+    """TakeJobs has only `take`. AcknowledgeJobs has `acks`, and may also take the next jobs if they are ready."""
+
+    group: str
+    acks: list[Ack]
+    take: TakeRequest | None
+
+
+class JobsResponse(Struct, array_like=True):
+    """The response to both. With an `error`, the request as a whole has failed."""
+
+    error: EncodedError | None = None
+    refusals: list[EncodedError | None] = []
+    """For each acknowledgement, why it was refused."""
+    taken: list[Taken] = []
+    coordinator: tuple[str, int] | None = None
+    """The host and port of the broker that has the group's queues, if that is another one."""

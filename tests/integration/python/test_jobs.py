@@ -15,6 +15,7 @@ from tests.integration.python.logs import KINDS, opened, until
 
 import logmq
 import logmq.testing
+from logmq.client import Client as TextClient
 
 
 @dataclass
@@ -149,7 +150,7 @@ def test_break_gives_back_prefetched_jobs(broker: Any, name: str) -> None:
 def test_with_prefetch_each_job_costs_one_request(log: Any, broker: Any, name: str) -> None:
     def requests() -> int:
         kinds = broker._thread().started.broker.metrics.kafka
-        return sum(sum(kinds[kind].durations.counts) for kind in ("TakeJobs", "AcknowledgeJobs"))
+        return sum(kinds[kind].count for kind in ("TakeJobs", "AcknowledgeJobs"))
 
     topic, _ = filled(log, name, *[b"x"] * 10)
     before = requests()
@@ -274,15 +275,17 @@ def test_delays_due_times_and_duplicates(log: Any, name: str) -> None:
 
 
 @pytest.mark.parametrize("format", ["batch", "plain"])
-def test_what_send_returns_cancels_the_job(log: Any, name: str, format: str) -> None:
+def test_what_send_returns_cancels_the_job(log: Any, broker: Any, name: str, format: str) -> None:
     """In a plain topic, Kafka's protocol has other offsets than queues do."""
-    log.create_topic(name, 1, {"format": format})
     topic = log.topic(name)
+    if format == "plain":
+        with TextClient(broker.address) as client:
+            log.queue(name, name).cancel(f"0-{client.produce(name, b'zeroth')}")
     receipts = [topic.send(value) for value in (b"first", b"second", b"third")]
     assert log.describe_topic(name).format == format
     assert log.queue(name, name).cancel(receipts[0], receipts[2].id) == 2
     (job,) = topic.jobs(name, timeout=0)
-    message = list(topic.read())[1]
+    message = list(topic.read())[-2]
     assert (job.id, job.value, job.next_offset) == (receipts[1].id, b"second", message.next_offset)
     with pytest.raises(logmq.WrongJobState):
         log.queue(name, name).cancel(job.id)

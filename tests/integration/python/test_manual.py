@@ -28,11 +28,12 @@ def test_the_examples_print_what_follows_them(broker: logmq.Broker, capsys: pyte
 
 
 def test_the_reference_has_every_call_with_its_parameters() -> None:
-    for kind in (logmq.Client, logmq.Topic, logmq.Subscription, logmq.Transaction):
+    kinds = (logmq.Client, logmq.Topic, logmq.Subscription, logmq.Transaction, logmq.Job, logmq.Worker, logmq.Queue)
+    for kind in kinds:
         for name, function in inspect.getmembers(kind, inspect.isfunction):
             if not name.startswith("_"):
                 wanted = list(inspect.signature(function).parameters)[1:]
-                shown = [re.findall(r"(?:^|, )(\w+)", one) for one in re.findall(rf"`{name}\((.*?)\)`", PAGE)]
+                shown = [re.findall(r"(?:^|, )\**(\w+)", one) for one in re.findall(rf"`{name}\((.*?)\)`", PAGE)]
                 assert wanted in shown, name
 
 

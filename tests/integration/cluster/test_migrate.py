@@ -15,6 +15,7 @@ from uuid import uuid4
 
 import pytest
 from confluent_kafka import Consumer, Producer
+from tests.integration import stored_queue
 from tests.integration.broker import BrokerProcess, environment, logmq
 from tests.integration.cluster.processes import Etcd
 
@@ -82,8 +83,9 @@ def consume(broker: BrokerProcess, count: int) -> list[int]:
 
 
 def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
-    """Records, offsets and plain topics are there; the group reads on where it was, both times."""
+    """Records, offsets, queues and plain topics are there; the group reads on where it was, both times."""
     with place.local() as broker:
+        stored_queue.fill(broker)
         produce(broker, 0, 500)
         assert consume(broker, 200) == list(range(200))
         assert logmq("produce", "--server", address(broker), "lines", "hello") == (0, "0\n")
@@ -99,6 +101,7 @@ def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
     assert code == 0, printed
     assert "copied and compared" in printed
     with place.clustered() as broker:
+        stored_queue.check(broker)
         produce(broker, 500, 100)
         assert consume(broker, 300) == list(range(200, 500))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
@@ -112,6 +115,7 @@ def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
     code, printed = place.migrate("to-local", name="back")
     assert code == 0, printed
     with place.local("back") as broker:
+        stored_queue.check(broker)
         assert consume(broker, 100) == list(range(500, 600))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
 

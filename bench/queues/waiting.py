@@ -16,8 +16,6 @@ from logmq.config import DAY, HOUR
 _PAUSE_S = 0.003
 _PROBE_COUNT = 1_000
 _PROBE_SPAN_MS = 5_000
-_FILL_S_PER_JOB = 30e-6
-"""A generous guess: the probes must become due after the restart."""
 
 
 def latencies_ms(directory: Path, count: int = 1500) -> dict[str, float]:
@@ -50,13 +48,16 @@ def latencies_ms(directory: Path, count: int = 1500) -> dict[str, float]:
 
 def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
     """Store jobs that are due within a month, and among them some that are due soon; kill and restart the broker."""
-    first_due_ms = round(1000 * (time.time() + 6 + count * _FILL_S_PER_JOB))
     with LogMQServer(directory) as server, connect(server) as worker:
         worker.sendall(b"CREATE later 1 format=batch\nTAKE g later\n")
         receive_until(worker, b"NONE\n")
-        _fill(server, count, first_due_ms)
-        worker.sendall(b"TAKE g later\nPRODUCE later ready!\n")  # the first is answered once the queue has read all
-        assert b"NONE\n" in receive_until(worker, b"OK "), "the broker was filled too slowly"
+        began_s = time.time()
+        _fill(server, count // 10, None)
+        first_due_ms = round(1000 * (began_s + 14 * (time.time() - began_s) + 5))  # well after the restart
+        _fill(server, count - count // 10, first_due_ms)
+        worker.sendall(b"TAKE g later\n")  # answered once the queue has read everything
+        assert receive_until(worker, b"\n") == b"NONE\n", "the broker was filled too slowly"
+        worker.sendall(b"PRODUCE later ready!\n")
         time.sleep(1)
         peak = server.memory_peak_bytes()
         server.kill()
@@ -80,13 +81,14 @@ def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
         }
 
 
-def _fill(server: LogMQServer, count: int, first_due_ms: int) -> None:
+def _fill(server: LogMQServer, count: int, first_due_ms: int | None) -> None:
+    """Each job has its due time as the first word of its value. With `first_due_ms`, some are probes."""
     producer, random = Producer({"bootstrap.servers": f"{server.address.host}:{server.address.port}"}), Random(1)
+    now_ms = round(1000 * time.time())
     for number in range(count):
-        is_probe = number % (count // _PROBE_COUNT) == 0
-        due = b"%d" % (
-            first_due_ms + (random.randrange(_PROBE_SPAN_MS) if is_probe else random.randrange(HOUR, 30 * DAY))
-        )
+        due = b"%d" % (now_ms + random.randrange(HOUR, 30 * DAY))
+        if first_due_ms is not None and number % (count // _PROBE_COUNT) == 0:
+            due = b"%d" % (first_due_ms + random.randrange(_PROBE_SPAN_MS))
         producer.produce("later", due + b" " + PAYLOAD[len(due) + 1 :], headers=[("logmq-job-due", due)])
         if number % 20_000 == 19_999:
             assert producer.flush(60) == 0

@@ -14,6 +14,7 @@ import { GroupScreen } from "./screens/group/group";
 import { Groups } from "./screens/groups";
 import { Missing } from "./screens/missing";
 import { Overview } from "./screens/overview";
+import { QueueScreen } from "./screens/queue/queue";
 import { Settings } from "./screens/settings";
 import { TopicScreen } from "./screens/topic/topic";
 import { Topics } from "./screens/topics";
@@ -76,7 +77,12 @@ function Screen({ route: { path, query } }: { route: Route }) {
   if (section === "topics") {
     return name === undefined ? <Topics /> : <TopicScreen name={name} tab={tab ?? "messages"} query={query} />;
   }
-  if (section === "groups") return name === undefined ? <Groups /> : <GroupScreen name={name} />;
+  if (section === "groups") {
+    if (name === undefined) return <Groups />;
+    const [, , , topic, state] = path;
+    if (tab === "queues" && topic !== undefined) return <QueueScreen key={topic} group={name} topic={topic} tab={state} />;
+    return <GroupScreen name={name} tab={tab} />;
+  }
   if (section === "settings") return <Settings />;
   if (section === "access") return <Access part={name} />;
   if (section === "cluster") return <ClusterScreen />;

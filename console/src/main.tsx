@@ -10,6 +10,7 @@ import "./styles/grid.css";
 import "./styles/overview.css";
 import "./styles/cluster.css";
 import "./styles/topic.css";
+import "./styles/queue.css";
 import "./styles/login.css";
 
 void identify().then(watchBroker);

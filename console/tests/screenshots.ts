@@ -8,6 +8,7 @@ import { expect, inject, test } from "vitest";
 import { Broker } from "./browser/support/broker";
 import { pretendCluster } from "./browser/support/cluster";
 import { type Console, DESKTOP, openConsole, PHONE } from "./browser/support/console";
+import { seedQueue } from "./browser/support/seed";
 
 const IMAGES = resolve(import.meta.dirname, "../../docs/images");
 const FROM = Number(new URL(inject("url")).port);
@@ -108,17 +109,15 @@ function shrink(): void {
   execFileSync("pngquant", ["--force", "--ext", ".png", "--strip", "--speed", "1", ...images]);
 }
 
-test("every screen", async () => {
-  mkdirSync(IMAGES, { recursive: true });
-  const { stop } = traffic();
+async function shoot(shots: Shot[], url: string): Promise<void> {
   const only = process.env["ONLY"]?.split(",");
   await Promise.all(
     (["light", "dark"] as const).flatMap((scheme) =>
       ([["desktop", DESKTOP], ["phone", PHONE]] as const).map(async ([device, size]) => {
-        const view = await openConsole({ scheme, size });
+        const view = await openConsole({ scheme, size, url });
         await hideDirectory(view);
         await view.goto("#/");
-        for (const [name, hash, prepare] of SHOTS) {
+        for (const [name, hash, prepare] of shots) {
           if (only && !only.includes(name)) continue;
           await view.goto(hash);
           await view.page.waitForTimeout(500);
@@ -128,9 +127,16 @@ test("every screen", async () => {
           await view.page.screenshot({ path: `${IMAGES}/console-${name}-${scheme}-${device}.png` });
           await view.page.keyboard.press("Escape");
         }
+        await view.page.unrouteAll({ behavior: "ignoreErrors" });
       }),
     ),
   );
+}
+
+test("every screen", async () => {
+  mkdirSync(IMAGES, { recursive: true });
+  const { stop } = traffic();
+  await shoot(SHOTS, inject("url"));
   stop();
   shrink();
 });
@@ -145,6 +151,23 @@ test("an empty broker", async () => {
   }
   await broker.remove();
   expect(true).toBe(true);
+});
+
+test("a queue", async () => {
+  const broker = await Broker.start();
+  await seedQueue(broker);
+  await broker.call("PUT", "/groups/archive/offsets", { offsets: [{ topic: "emails", partition: 0, offset: 100 }] });
+  const shots: Shot[] = [
+    ["queues", "#/groups"],
+    ["queue-group", "#/groups/mailers"],
+    ["queue-settings", "#/groups/mailers/settings"],
+    ["queue-running", "#/groups/mailers/queues/emails/running"],
+    ["queue", "#/groups/mailers/queues/emails/dead"],
+    ["queue-job", "#/groups/mailers/queues/emails/delayed", (view) => view.rows("Jobs").first().click()],
+  ];
+  await shoot(shots, broker.url);
+  await broker.remove();
+  shrink();
 });
 
 test("a broker that asks who it is", async () => {

@@ -273,7 +273,7 @@ export interface SearchProgress {
 
 export interface GroupRow extends Lag {
   group: string;
-  type: "classic" | "consumer";
+  type: "classic" | "consumer" | "share";
   state: string;
   member_count: number;
   topic_count: number;
@@ -301,7 +301,7 @@ export interface GroupOffset extends Lag {
 
 export interface Group extends Lag {
   group: string;
-  type: "classic" | "consumer";
+  type: "classic" | "consumer" | "share";
   state: string;
   protocol: string | null;
   generation: number;
@@ -320,4 +320,50 @@ export interface OffsetMove {
   partition: number;
   from: number | null;
   to: number;
+}
+
+export interface GroupSetting extends Omit<TopicSetting, "source"> {
+  source: "group" | "default";
+}
+
+export type JobState = "ready" | "delayed" | "running" | "dead";
+
+/** A queue with the number of its jobs in each state. */
+export interface QueueRow extends Record<JobState, number> {
+  group: string;
+  topic: string;
+  oldest_ready_ms: number | null;
+  dead_letter_topic: string | null;
+  worker_count: number;
+  problems: string[];
+}
+
+export interface QueueWorker {
+  name: string;
+  running: number;
+  /** When it took the oldest of its running jobs. */
+  since_ms: number | null;
+}
+
+export interface Queue extends QueueRow {
+  partitions: { partition: number }[];
+  workers: QueueWorker[];
+}
+
+export interface Job {
+  id: string;
+  state: JobState;
+  attempts: number;
+  /** When it became ready, is due, started or died. */
+  time_ms: number | null;
+  error: string | null;
+  worker: string | null;
+  lock_expires_ms: number | null;
+  /** Null if its message can no longer be read. */
+  record: StreamRecord | null;
+}
+
+export interface JobPage {
+  jobs: Job[];
+  next: string | null;
 }

@@ -1,8 +1,9 @@
-/** All consumer groups and how far they are behind. */
+/** All queues with their jobs, and all consumer groups and how far they are behind. */
 
-import { useComputed, useSignal } from "@preact/signals";
+import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
-import type { GroupRow } from "../api/types";
+import { getQueues } from "../api/queues";
+import type { GroupRow, QueueRow } from "../api/types";
 import { groupCommands } from "../commands";
 import { bytes, compact, count, plural } from "../logic/format";
 import { sorted } from "../logic/sorting";
@@ -14,6 +15,7 @@ import { Commands } from "../ui/copy";
 import { Figure } from "../ui/figure";
 import { Grid, type Column, type Sorting } from "../ui/grid";
 import { Badge, Empty, Page, Problem, Waiting, type Tone } from "../ui/page";
+import { QueueTable } from "./queue/queue-table";
 
 const REFRESH_MS = 5000;
 
@@ -54,7 +56,7 @@ const SORT_KEYS: Record<string, (row: GroupRow) => string | number> = {
 };
 
 /** Groups in any order; of a topic those that read it. */
-export function GroupTable({ groups, ofTopic = false }: { groups: readonly GroupRow[]; ofTopic?: boolean }) {
+function GroupTable({ groups, ofTopic = false }: { groups: readonly GroupRow[]; ofTopic?: boolean }) {
   const sorting = useSignal<Sorting>({ column: "name", descending: false });
   return (
     <Grid
@@ -71,14 +73,41 @@ export function GroupTable({ groups, ofTopic = false }: { groups: readonly Group
   );
 }
 
+interface GroupsAndQueues {
+  groups: readonly GroupRow[];
+  queues: readonly QueueRow[];
+}
+
+/** All of them, or those of a topic. */
+export async function getGroupsAndQueues(signal: AbortSignal, topic?: string): Promise<GroupsAndQueues> {
+  const groups = await getGroups(signal, topic);
+  return { groups, queues: groups.some((row) => row.type === "share") ? await getQueues(signal, topic) : [] };
+}
+
+/** A group that has queues is shown by them. */
+export function GroupTables({ groups, queues, ofTopic = false }: GroupsAndQueues & { ofTopic?: boolean }) {
+  const working = new Set(queues.map((row) => row.group));
+  const others = groups.filter((row) => !working.has(row.group));
+  if (queues.length === 0) return <GroupTable groups={others} ofTopic={ofTopic} />;
+  return (
+    <>
+      <QueueTable queues={queues} />
+      {others.length > 0 && (
+        <div class="part">
+          <GroupTable groups={others} ofTopic={ofTopic} />
+        </div>
+      )}
+    </>
+  );
+}
+
 export function Groups() {
-  const { data, error, reload } = useResource("groups", (signal) => getGroups(signal), REFRESH_MS);
+  const { data, error, reload } = useResource("groups", (signal) => getGroupsAndQueues(signal), REFRESH_MS);
   const search = useSignal("");
-  const found = useComputed(() => {
-    const wanted = search.value.trim().toLowerCase();
-    return (data.value ?? []).filter((row) => row.group.toLowerCase().includes(wanted));
-  });
-  const groups = data.value;
+  const wanted = search.value.trim().toLowerCase();
+  const matches = (row: { group: string }) => row.group.toLowerCase().includes(wanted);
+  const groups = data.value?.groups ?? null;
+  const found = groups?.filter(matches) ?? [];
   return (
     <Page title="Groups" facts={groups && groups.length > 0 && <span>{plural(groups.length, "group")}</span>}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
@@ -88,12 +117,12 @@ export function Groups() {
           <div class="toolbar">
             <SearchBox label="Search groups" value={search.value} onInput={(value) => (search.value = value)} />
           </div>
-          {found.value.length === 0 && (
+          {found.length === 0 && (
             <Empty icon="search" title="No matching groups.">
               <p class="mono">{search}</p>
             </Empty>
           )}
-          {found.value.length > 0 && <GroupTable groups={found.value} />}
+          {found.length > 0 && <GroupTables groups={found} queues={data.value!.queues.filter(matches)} />}
         </>
       )}
       {groups?.length === 0 && <NoGroups />}

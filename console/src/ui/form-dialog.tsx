@@ -9,6 +9,8 @@ interface Props {
   title: string;
   /** What the button says. */
   action: string;
+  /** What the button says that does nothing, where "Cancel" would be ambiguous. */
+  dismiss?: string;
   danger?: boolean;
   /** Whether something is still missing. */
   disabled?: boolean;
@@ -49,7 +51,7 @@ export function FormDialog(props: Props) {
       actions={
         <>
           {props.instead && <div class="dialog-instead">{props.instead}</div>}
-          <Button onClick={onClose}>Cancel</Button>
+          <Button onClick={onClose}>{props.dismiss ?? "Cancel"}</Button>
           <Button look={props.danger ? "danger" : "primary"} type="submit" disabled={props.disabled || busy.value}>
             {action}
           </Button>

@@ -20,7 +20,7 @@ SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
 BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
-SIZE_MAX = 60_000
+SIZE_MAX = 65_000
 """Bytes that a browser loads, compressed. Readers of a console on a slow line wait for each of them."""
 
 needs_node = pytest.mark.skipif(

@@ -2,7 +2,7 @@ import { deleteGroup } from "../../api/broker";
 import { go, link } from "../../router";
 import { DeleteDialog } from "../../ui/delete-dialog";
 
-export function DeleteGroup({ name, onClose }: { name: string; onClose: () => void }) {
+export function DeleteGroup({ name, isShare, onClose }: { name: string; isShare: boolean; onClose: () => void }) {
   return (
     <DeleteDialog
       what="group"
@@ -12,7 +12,12 @@ export function DeleteGroup({ name, onClose }: { name: string; onClose: () => vo
       onDeleted={() => go(link("groups"))}
       onClose={onClose}
     >
-      <p>Its committed offsets are deleted, so its next consumer starts over. No messages are deleted.</p>
+      <p>
+        {isShare
+          ? "Its queues are deleted with their unfinished jobs, so its next worker starts over."
+          : "Its committed offsets are deleted, so its next consumer starts over."}{" "}
+        No messages are deleted.
+      </p>
     </DeleteDialog>
   );
 }

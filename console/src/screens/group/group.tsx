@@ -1,9 +1,10 @@
-/** One consumer group: where it has come to in each partition, who reads what, and moving it elsewhere. */
+/** One group: its queues or its offset in each partition, its members and settings, and moving it elsewhere. */
 
 import { useSignal } from "@preact/signals";
 import { getGroup } from "../../api/broker";
 import { Refusal } from "../../api/client";
-import type { Group, GroupMember, GroupOffset } from "../../api/types";
+import { getQueuesOf } from "../../api/queues";
+import type { Group, GroupMember, GroupOffset, Queue } from "../../api/types";
 import { groupCommands } from "../../commands";
 import { ago, count, plural, timestamp } from "../../logic/format";
 import { lagShares, lagText, partitionLag, UPPER_BOUND } from "../../logic/lag";
@@ -12,21 +13,31 @@ import { go, link } from "../../router";
 import { Button } from "../../ui/controls";
 import { Commands } from "../../ui/copy";
 import { Grid, type Column } from "../../ui/grid";
-import { Badge, Empty, Notice, Page, Problem, Waiting } from "../../ui/page";
+import { Badge, Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
 import { StateBadge } from "../groups";
 import { OpenTransactions } from "../open-transactions";
+import { QueueTable } from "../queue/queue-table";
 import { DeleteGroup } from "./delete-group";
+import { GroupSettings } from "./group-settings";
 import { ResetOffsets } from "./reset-offsets";
 
 const REFRESH_MS = 2000;
 
-export function GroupScreen({ name }: { name: string }) {
-  const { data, error, reload } = useResource(name, (signal) => getGroup(name, signal), REFRESH_MS);
+async function getGroupWithQueues(name: string, signal: AbortSignal): Promise<Group & { queues: Queue[] }> {
+  const group = await getGroup(name, signal);
+  return { ...group, queues: group.type === "share" ? await getQueuesOf(name, signal) : [] };
+}
+
+export function GroupScreen({ name, tab }: { name: string; tab: string | undefined }) {
+  const { data, error, reload } = useResource(name, (signal) => getGroupWithQueues(name, signal), REFRESH_MS);
   const resetting = useSignal(false);
   const deleting = useSignal(false);
   const group = data.value;
   const missing = error.value instanceof Refusal && error.value.status === 404;
-  const inUse = group !== null && group.members.length > 0;
+  const inUse = group !== null && (group.members.length > 0 || group.queues.some((queue) => queue.worker_count > 0));
+  const isShare = group?.type === "share";
+  const queued = group?.queues.flatMap(({ topic, partitions }) => partitions.map(({ partition }) => ({ topic, partition }))) ?? [];
+  const partitions = isShare ? queued : (group?.offsets ?? []);
   return (
     <Page
       title={name}
@@ -40,7 +51,7 @@ export function GroupScreen({ name }: { name: string }) {
               <Button icon="trash" label="Delete group" disabled={inUse} onClick={() => (deleting.value = true)} />
             )}
             {group.operations.includes("read") && (
-              <Button disabled={inUse || group.offsets.length === 0} onClick={() => (resetting.value = true)}>
+              <Button disabled={inUse || partitions.length === 0} onClick={() => (resetting.value = true)}>
                 Reset offsets…
               </Button>
             )}
@@ -59,20 +70,43 @@ export function GroupScreen({ name }: { name: string }) {
         <>
           {group.damage !== null && <Notice tone="warn">Committed offsets may be lost or outdated, because {group.damage}.</Notice>}
           <OpenTransactions transactions={group.open_transactions} />
-          {inUse && <Notice>The group has active members. Stop them before you reset its offsets or delete it.</Notice>}
-          <Offsets group={group} />
-          <Members group={group} />
+          {inUse && <Notice>The group has active {isShare ? "workers" : "members"}. Stop them before you reset its offsets or delete it.</Notice>}
+          {group.type !== "classic" && group.operations.includes("describe_configs") && (
+            <Tabs
+              label="Parts of the group"
+              tabs={[
+                { href: link("groups", name), title: isShare ? "Queues" : "Progress", current: tab !== "settings" },
+                { href: link("groups", name, "settings"), title: "Settings", current: tab === "settings" },
+              ]}
+            />
+          )}
+          {tab === "settings" ? (
+            <GroupSettings group={group} />
+          ) : (
+            <>
+              {isShare ? <QueueTable queues={group.queues} /> : <Offsets group={group} />}
+              {(!isShare || group.members.length > 0) && <Members group={group} />}
+            </>
+          )}
         </>
       )}
       {resetting.value && group && (
-        <ResetOffsets group={group} onReset={reload} onClose={() => (resetting.value = false)} />
+        <ResetOffsets group={name} partitions={partitions} onReset={reload} onClose={() => (resetting.value = false)} />
       )}
-      {deleting.value && <DeleteGroup name={name} onClose={() => (deleting.value = false)} />}
+      {deleting.value && <DeleteGroup name={name} isShare={isShare} onClose={() => (deleting.value = false)} />}
     </Page>
   );
 }
 
 function GroupFacts({ group }: { group: Group }) {
+  if (group.type === "share") {
+    return (
+      <>
+        <span>share</span>
+        <span>{plural(group.lag_records ?? 0, "unfinished job")}</span>
+      </>
+    );
+  }
   return (
     <>
       <StateBadge state={group.state} />

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { resetOffsets, type Reset } from "../../api/broker";
 import { words } from "../../api/client";
-import type { Group, OffsetMove } from "../../api/types";
+import type { OffsetMove } from "../../api/types";
 import { count, plural } from "../../logic/format";
 import { parseTime } from "../../logic/time";
 import { Button, Field, Segmented, Select } from "../../ui/controls";
@@ -22,13 +22,15 @@ const TARGETS: readonly (readonly [Target, string])[] = [
 const MOVES_SHOWN = 200;
 
 interface ResetProps {
-  group: Group;
+  group: string;
+  /** Those that the group reads, or has a queue for. */
+  partitions: readonly { topic: string; partition: number }[];
   onReset: () => void;
   onClose: () => void;
 }
 
-export function ResetOffsets({ group, onReset, onClose }: ResetProps) {
-  const topics = [...new Set(group.offsets.map((each) => each.topic))].sort();
+export function ResetOffsets({ group, partitions, onReset, onClose }: ResetProps) {
+  const topics = [...new Set(partitions.map((each) => each.topic))].sort();
   const topic = useSignal(topics[0]!);
   const partition = useSignal("");
   const target = useSignal<Target>("earliest");
@@ -36,7 +38,7 @@ export function ResetOffsets({ group, onReset, onClose }: ResetProps) {
   const moves = useSignal<OffsetMove[] | null>(null);
   const error = useSignal<string | null>(null);
   const to = destination(target.value, text.value);
-  const partitions = group.offsets.filter((each) => each.topic === topic.value).map((each) => String(each.partition));
+  const numbers = partitions.filter((each) => each.topic === topic.value).map((each) => String(each.partition));
 
   const ask = async (dry_run: boolean) => {
     if (to === null) return;
@@ -44,7 +46,7 @@ export function ResetOffsets({ group, onReset, onClose }: ResetProps) {
     const reset: Reset = { topic: topic.value, to, dry_run };
     if (partition.value !== "") reset.partition = Number(partition.value);
     try {
-      moves.value = await resetOffsets(group.group, reset);
+      moves.value = await resetOffsets(group, reset);
       if (dry_run) return;
       say(`${plural(moves.value.length, "offset")} of ${topic.value} reset`);
       onReset();
@@ -98,7 +100,7 @@ export function ResetOffsets({ group, onReset, onClose }: ResetProps) {
             <Select
               id={id}
               label="Partition"
-              options={[["", "All"], ...partitions.map((each): [string, string] => [each, each])]}
+              options={[["", "All"], ...numbers.map((each): [string, string] => [each, each])]}
               value={partition.value}
               onChange={(value) => changing(() => (partition.value = value))}
             />

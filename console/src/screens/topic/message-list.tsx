@@ -117,7 +117,7 @@ function isOfToday(record: StreamRecord): boolean {
   return record.timestamp_ms !== null && record.timestamp_ms >= midnight && record.timestamp_ms < midnight + DAY_MS;
 }
 
-function Value({ record, search }: { record: StreamRecord; search: string }) {
+export function Value({ record, search }: { record: StreamRecord; search: string }) {
   const value = decodedOf(record, "value")?.text ?? record.value;
   const preview = useMemo(() => (typeof value === "string" ? previewOf(value, search) : ""), [value, search]);
   if (value === null) return <span class="none">null</span>;

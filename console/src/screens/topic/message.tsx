@@ -69,12 +69,23 @@ export function Message({ topic, record, search, onDraft, onOpen }: MessageProps
   );
 }
 
+/** Only the key, the value and the headers. */
+export function Contents({ record }: { record: StreamRecord }) {
+  return (
+    <>
+      {record.key !== null && <Part record={record} name="key" search="" />}
+      <Part record={record} name="value" search="" />
+      {record.headers.length > 0 && <Headers headers={record.headers} search="" />}
+    </>
+  );
+}
+
 interface PartProps {
   record: StreamRecord;
   name: "key" | "value";
   search: string;
   /** Further things to do with it, which may be stored as JSON. */
-  children: (isJson: boolean) => ComponentChildren;
+  children?: (isJson: boolean) => ComponentChildren;
 }
 
 /** The key or the value: decoded where it can be, and as it is stored. */
@@ -94,7 +105,7 @@ function Part({ record, name, search, children }: PartProps) {
           <Segmented label={`Show the ${name} as`} options={looks} value={look.value} onChange={(value) => (look.value = value)} />
         )}
         <CopyButton text={() => asText(payload)} what={name === "key" ? "Key" : "Value"} />
-        {children(isJson && decoded === null)}
+        {children?.(isJson && decoded === null)}
       </header>
       <PayloadView payload={payload} look={look.value} search={search} />
       {decoded && <p class="field-note">{decoded.origin}</p>}

@@ -92,6 +92,20 @@ async function seedGroups(broker: Broker): Promise<void> {
   await commit("page-view-stats", "page-views", [700, 650, 610, 720, 690, 640, 700, 655]);
 }
 
+/** A queue with jobs in every state, on a topic of its own. */
+export async function seedQueue(broker: Broker): Promise<void> {
+  const queue = "/groups/mailers/queues/emails";
+  const names = ["ada", "grace", "linus", "barbara", "edsger", "margaret", "dennis", "radia"];
+  const email = (index: number) => ({ key: names[index % 8], value: { to: `${names[index % 8]}@example.com`, invoice: 7000 + index } });
+  await produce(broker, "emails", Array.from({ length: 140 }, (_, index) => ({ ...email(index), delay_ms: index < 128 ? 0 : index * 60_000 })));
+  const take = async (worker: string) =>
+    (await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?worker=${worker}&lock_ms=3600000`)).jobs[0]!.receipt;
+  const reasons = ["550 mailbox does not exist", "552 mailbox is full", "TemplateError: 'total' is undefined"];
+  for (let index = 0; index < 7; index += 1) await broker.call("POST", `${queue}/reject`, { receipt: await take("mail-1"), reason: reasons[index % 3] });
+  await broker.call("POST", `${queue}/retry`, { receipt: await take("mail-1"), reason: "421 try again later", delay_ms: 600_000 });
+  for (const worker of ["mail-1", "mail-1", "mail-2", "mail-3"]) await take(worker);
+}
+
 async function produce(broker: Broker, topic: string, records: unknown[]): Promise<void> {
   await broker.call("POST", `/topics/${topic}/records`, { records });
 }

@@ -71,7 +71,7 @@ def _answer(context: HttpContext, group: str) -> GroupSettingsAnswer:
     own, registry = context.broker.groups.settings.own(group), context.broker.queue_registry
     has_kafka_defaults = bool(registry.of_group(group)) and registry.is_kafka_only(group)
     rows: list[tuple[str, Any, str]] = [
-        (row.name, row.kafka_default if has_kafka_defaults else row.default, row.meaning)
+        (row.name, row.kafka_default if has_kafka_defaults else row.default, row.meaning.replace("`", ""))
         for row in QUEUE_SETTINGS.values()
     ]
     rows += [(name, getattr(context.config, field), SETTINGS[field].meaning) for name, field in GROUP_SETTINGS.items()]

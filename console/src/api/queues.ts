@@ -1,0 +1,41 @@
+/** The calls of the HTTP API for queues, their jobs and the settings of groups. */
+
+import { withoutRepetition } from "../logic/decoded";
+import { call, query, segment } from "./client";
+import type { GroupSetting, JobPage, JobState, Queue, QueueRow } from "./types";
+
+/** Queues that one answer may hold, which is as many as a broker can have. */
+const QUEUE_COUNT = 10_000;
+
+export interface QueueName {
+  group: string;
+  topic: string;
+}
+
+const pathOf = ({ group, topic }: QueueName) => `/groups/${segment(group)}/queues/${segment(topic)}`;
+
+/** All queues, or those of one topic. */
+export const getQueues = async (signal: AbortSignal, topic?: string) =>
+  (await call<{ queues: QueueRow[] }>(`/queues${query({ topic, limit: QUEUE_COUNT })}`, { signal })).queues;
+
+export const getQueuesOf = async (group: string, signal: AbortSignal) =>
+  (await call<{ queues: Queue[] }>(`/groups/${segment(group)}/queues`, { signal })).queues;
+
+export const getQueue = (queue: QueueName, signal: AbortSignal) => call<Queue>(pathOf(queue), { signal });
+
+export const getJobs = async (queue: QueueName, state: JobState, after: string, signal: AbortSignal): Promise<JobPage> => {
+  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ state, after, decode: true })}`, { signal });
+  return { ...page, jobs: page.jobs.map((job) => ({ ...job, record: job.record && withoutRepetition(job.record) })) };
+};
+
+export type JobAction = "retry" | "cancel";
+
+/** Returns the number of jobs that were changed. */
+export const changeJobs = async (queue: QueueName, action: JobAction, body: { ids: string[] } | { states: JobState[] }) =>
+  (await call<{ count: number }>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body })).count;
+
+export const getGroupSettings = async (group: string, signal: AbortSignal) =>
+  (await call<{ settings: GroupSetting[] }>(`/groups/${segment(group)}/settings`, { signal })).settings;
+
+export const changeGroupSetting = (group: string, name: string, value: string | null) =>
+  call<unknown>(`/groups/${segment(group)}/settings`, { method: "PATCH", body: { settings: { [name]: value } } });

@@ -1,0 +1,82 @@
+/** Queues with the numbers of their jobs. */
+
+import { useSignal } from "@preact/signals";
+import type { QueueName } from "../../api/queues";
+import type { JobState, QueueRow } from "../../api/types";
+import { compact, count, duration } from "../../logic/format";
+import { sorted } from "../../logic/sorting";
+import { go, link } from "../../router";
+import { Figure } from "../../ui/figure";
+import { Grid, type Column, type Sorting } from "../../ui/grid";
+import { Badge } from "../../ui/page";
+
+export const STATES: Record<JobState, string> = { ready: "Ready", delayed: "Delayed", running: "Running", dead: "Dead" };
+export const JOB_STATES = Object.keys(STATES) as JobState[];
+
+/** Without a state, the page opens at the ready jobs. */
+export function queueLink({ group, topic }: QueueName, state?: JobState): string {
+  return link("groups", group, "queues", topic, ...(state ? [state] : []));
+}
+
+const COLUMNS: Column<QueueRow>[] = [
+  {
+    title: "Queue",
+    name: "name",
+    sortable: true,
+    cell: (row) => (
+      <>
+        <a class="name" href={queueLink(row)} tabIndex={-1}>
+          {row.group} <span class="quiet">on</span> {row.topic}
+        </a>
+        {row.problems.length > 0 && (
+          <Badge tone="warn" title={row.problems.join("\n")}>
+            problem
+          </Badge>
+        )}
+      </>
+    ),
+  },
+  ...JOB_STATES.map(
+    (state): Column<QueueRow> => ({
+      title: STATES[state],
+      name: state,
+      end: true,
+      sortable: true,
+      cell: (row) => <Figure value={row[state]} show={compact} />,
+    }),
+  ),
+  {
+    title: "Longest wait",
+    name: "wait",
+    end: true,
+    sortable: true,
+    cell: (row) => (row.oldest_ready_ms === null ? <span class="none">–</span> : duration(Date.now() - row.oldest_ready_ms)),
+  },
+  { title: "Workers", name: "workers", end: true, sortable: true, cell: (row) => <Figure value={row.worker_count} show={count} /> },
+];
+
+const keyOf = (row: QueueRow) => `${row.group} ${row.topic}`;
+
+const SORT_KEYS: Record<string, (row: QueueRow) => string | number> = {
+  name: keyOf,
+  ...Object.fromEntries(JOB_STATES.map((state) => [state, (row: QueueRow) => row[state]])),
+  wait: (row) => -(row.oldest_ready_ms ?? Number.MAX_SAFE_INTEGER),
+  workers: (row) => row.worker_count,
+};
+
+export function QueueTable({ queues }: { queues: readonly QueueRow[] }) {
+  const sorting = useSignal<Sorting>({ column: "name", descending: false });
+  return (
+    <Grid
+      name="queues"
+      label="Queues"
+      columns={COLUMNS}
+      rows={sorted(queues, SORT_KEYS[sorting.value.column]!, sorting.value.descending)}
+      keyOf={keyOf}
+      onOpen={(row) => go(queueLink(row))}
+      sorting={sorting.value}
+      onSort={(value) => (sorting.value = value)}
+      narrowRowHeight={62}
+    />
+  );
+}

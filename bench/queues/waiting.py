@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from pathlib import Path
 from random import Random
@@ -52,11 +53,9 @@ def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
         worker.sendall(b"CREATE later 1 format=batch\nTAKE g later\n")
         receive_until(worker, b"NONE\n")
         began_s = time.time()
-        _fill(server, count // 10, None)
+        _fill(server, worker, count // 10, None)
         first_due_ms = round(1000 * (began_s + 14 * (time.time() - began_s) + 5))  # well after the restart
-        _fill(server, count - count // 10, first_due_ms)
-        worker.sendall(b"TAKE g later\n")  # answered once the queue has read everything
-        assert receive_until(worker, b"\n") == b"NONE\n", "the broker was filled too slowly"
+        _fill(server, worker, count - count // 10, first_due_ms)
         worker.sendall(b"PRODUCE later ready!\n")
         time.sleep(1)
         peak = server.memory_peak_bytes()
@@ -67,11 +66,12 @@ def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
         restart_s = time.monotonic() - server.started_s
         assert time.time() * 1000 < first_due_ms, "the broker was filled too slowly"
         late_ms = []
+        worker.settimeout(None)
         for _ in range(_PROBE_COUNT):
-            worker.sendall(b"TAKE g later wait=5m lock=1h\n")
-            worker.settimeout(300)
-            late_ms.append(1000 * time.time() - int(receive_until(worker, b"\n").split(b" ")[4]))
-        assert min(late_ms) > -1, "a job was early"
+            worker.sendall(b"TAKE g later wait=1h lock=1h\n")
+            due_ms = int(receive_until(worker, b"\n").split(b" ")[4])
+            late_ms.append(1000 * time.time() - due_ms)
+        assert min(late_ms) > -1, f"a job was {-min(late_ms):.0f} ms early"
         return {
             "memory_mb": server.memory_bytes() / 1e6,
             "peak_memory_mb": max(peak, server.memory_peak_bytes()) / 1e6,
@@ -81,7 +81,7 @@ def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
         }
 
 
-def _fill(server: LogMQServer, count: int, first_due_ms: int | None) -> None:
+def _fill(server: LogMQServer, worker: socket.socket, count: int, first_due_ms: int | None) -> None:
     """Each job has its due time as the first word of its value. With `first_due_ms`, some are probes."""
     producer, random = Producer({"bootstrap.servers": f"{server.address.host}:{server.address.port}"}), Random(1)
     now_ms = round(1000 * time.time())
@@ -93,3 +93,6 @@ def _fill(server: LogMQServer, count: int, first_due_ms: int | None) -> None:
         if number % 20_000 == 19_999:
             assert producer.flush(60) == 0
     assert producer.flush(60) == 0
+    worker.settimeout(None)
+    worker.sendall(b"TAKE g later\n")  # answered once the queue has read everything
+    assert receive_until(worker, b"\n") == b"NONE\n", "the broker was filled too slowly"

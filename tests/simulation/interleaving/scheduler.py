@@ -110,5 +110,6 @@ def run(main: Coroutine[Any, Any, None], random: Random, expected: type[BaseExce
             while tasks := asyncio.all_tasks(loop):
                 for task in tasks:
                     task.cancel()
-                loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+                # A task whose clean-up fails may take that error for an ordinary one, and go on.
+                loop.run_until_complete(asyncio.wait([asyncio.gather(*tasks, return_exceptions=True)], timeout=60))
             loop.close()

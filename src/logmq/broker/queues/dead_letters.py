@@ -101,7 +101,7 @@ class DeadLetters:
 
     def start(self) -> None:
         """Move the failed jobs in the background."""
-        if self._task is None and self._queue.closed is None and self._has_work():
+        if self._task is None and self._has_work():
             self._task = asyncio.ensure_future(self._run())
 
     async def wait(self) -> None:
@@ -111,7 +111,8 @@ class DeadLetters:
             await self._waiting[-1]
 
     def _has_work(self) -> bool:
-        return self._state.move is not None or any(jobs.failed for jobs in self._state.partitions.values())
+        has_failed = any(jobs.failed for jobs in self._state.partitions.values())
+        return self._queue.closed is None and (has_failed or self._state.move is not None)
 
     def _release(self, waiting: list[asyncio.Future[None]]) -> None:
         for future in waiting:

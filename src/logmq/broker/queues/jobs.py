@@ -15,7 +15,7 @@ from msgspec import Struct
 from logmq.errors import InvalidJobId, InvalidJobRequest
 from logmq.limits import DECOMPRESSED_SIZE_MAX, JOBS_TAKEN_SIZE, WORKER_NAME_SIZE_MAX
 from logmq.records import batches
-from logmq.records.records import BatchRecord, decode
+from logmq.records.records import BatchRecord, decode, values
 
 _JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
 
@@ -115,6 +115,14 @@ class Taken(Struct, frozen=True, array_like=True):
     def records(self) -> list[BatchRecord]:
         """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""
         return records_of(self.data)
+
+    def values(self) -> list[bytes | None]:
+        """Only the values of the messages, which is several times faster. Raises: as `records`."""
+        return [
+            value
+            for position, header in batches.headers(self.data)
+            for value in values(self.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+        ]
 
     def jobs(self) -> list[TakenJob]:
         """The jobs one by one. Raises: as `records`."""

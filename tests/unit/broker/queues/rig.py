@@ -80,6 +80,7 @@ class Rig:
         jobs = []
         for taken in await self.broker.queues.take(group, request):
             assert [record.offset for record in taken.records()] == taken.offsets
+            assert [record.value for record in taken.records()] == taken.values()
             for record, attempt in zip(taken.records(), taken.attempts, strict=True):
                 jobs.append(Job(JobId(taken.partition, record.offset), taken.token, attempt, record, group))
         return jobs

@@ -18,6 +18,7 @@ from tests.batches import with_producer
 from tests.fuzz.target import CORPUS
 from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, framed, produce_fields
 from tests.unit.protocols.kafka.kafka_session import encode_request as encode_fields
+from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.protocols.kafka.api import APIS, Api
 from logmq.protocols.kafka.schemas import request_schema
@@ -62,6 +63,24 @@ def kafka() -> Inputs:
         yield f"produce-two-partitions-{version}", encode_fields("produce", version, fields)
     for version in (4, 12):
         yield f"fetch-two-partitions-{version}", encode_fields("fetch", version, fetch_fields("t", {0: 0, 1: 0}))
+    yield (
+        "share-session",
+        _share_session(UUID("6c6f676d-7100-0000-8000-000000000002")),
+    )  # the id of `t` in kafka_target.py
+
+
+def _share_session(topic_id: UUID) -> bytes:
+    """A share consumer from its first heartbeat to the end of its session."""
+    joining = {"group_id": "s", "member_id": "m", "member_epoch": 0, "subscribed_topic_names": ["t", "p"]}
+    return b"".join(
+        [
+            encode_fields("share_group_heartbeat", 1, joining),
+            encode_fields("share_fetch", 2, share_fields("s", "m", 0, topic_id)),
+            encode_fields("produce", 9, produce_fields("t", batch(b"a", b"b", b"c"))),
+            encode_fields("share_fetch", 1, share_fields("s", "m", 1, topic_id, ["0-1ar"])),
+            encode_fields("share_acknowledge", 2, share_fields("s", "m", -1, topic_id, ["0n", "1-2x"])),
+        ]
+    )
 
 
 def _request(api: Api, version: int) -> bytes:
@@ -96,12 +115,14 @@ def _sample(message_type: Any) -> Any:
 def _value(name: str, hint: Any) -> Any:
     origin, args = get_origin(hint), get_args(hint)
     if origin in {Union, UnionType}:
+        if name in _NAMED and _NAMED[name] is None:
+            return None
         return _value(name, next(each for each in args if each is not type(None)))
     if origin is tuple:
         return (_value(name, args[0]),)
     if dataclasses.is_dataclass(hint):
         return _sample(hint)
-    if name in _NAMED and (_NAMED[name] is None or isinstance(_NAMED[name], _kind(hint))):
+    if name in _NAMED and isinstance(_NAMED[name], _kind(hint)):
         return _NAMED[name]
     return {str: "x", bytes: b"x", bool: False, float: 1.0, UUID: UUID(int=1), timedelta: timedelta(0)}.get(
         _kind(hint), 1

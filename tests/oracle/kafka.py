@@ -17,11 +17,13 @@ from bench.peers.process import ServerProcess
 from tests.oracle.playing import Script, play
 from tests.oracle.producers import PROTOCOLS
 from tests.oracle.scripts import SCRIPTS
+from tests.oracle.sharing import SHARE_SCRIPTS, play_sharing
 from tests.ports import free_ports
 
 from logmq.client.address import Address
 
 RECORDING = Path(__file__).with_name("kafka_answers.json")
+SHARE_RECORDING = Path(__file__).with_name("kafka_share_answers.json")
 
 _SETTINGS = {
     "offsets.topic.num.partitions": "1",
@@ -31,6 +33,10 @@ _SETTINGS = {
     # By default Kafka computes assignments in the background, so that the answer to a heartbeat depends on its timing.
     "group.consumer.assignment.interval.ms": "0",
     "group.consumer.assignor.offload.enable": "false",
+    "group.share.assignment.interval.ms": "0",
+    "group.share.assignor.offload.enable": "false",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "share.coordinator.state.topic.num.partitions": "1",
 }
 _SMALL = ["-Xms128m", "-Xmx512m", "-XX:TieredStopAtLevel=1"]
 _CONCURRENT_SCRIPTS = 6
@@ -64,16 +70,27 @@ def play_all(scripts: Collection[Script], port: int) -> list[list[str]]:
     return [answers[script] for script in scripts]
 
 
-def recorded_answers() -> dict[str, list[str]]:
+def play_all_sharing(port: int) -> dict[str, list[str]]:
+    """The answers to the scripts for share groups, by name."""
+    with ThreadPoolExecutor(_CONCURRENT_SCRIPTS) as pool:
+        answers = pool.map(lambda text: play_sharing(text, port), SHARE_SCRIPTS.values())
+        return dict(zip(SHARE_SCRIPTS, answers, strict=True))
+
+
+def recorded_answers(recording: Path = RECORDING) -> dict[str, list[str]]:
     """Kafka's answers, by the name of the script."""
-    return json.loads(RECORDING.read_text())
+    return json.loads(recording.read_text())
 
 
 def _record() -> None:
     with tempfile.TemporaryDirectory() as directory, running_kafka(Path(directory)) as port:
-        answers = play_all(SCRIPTS.values(), port)
-    lines = [f"{json.dumps(name)}: {json.dumps(those)}" for name, those in zip(SCRIPTS, answers, strict=True)]
-    RECORDING.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+        _write(RECORDING, dict(zip(SCRIPTS, play_all(SCRIPTS.values(), port), strict=True)))
+        _write(SHARE_RECORDING, play_all_sharing(port))
+
+
+def _write(recording: Path, answers: dict[str, list[str]]) -> None:
+    lines = [f"{json.dumps(name)}: {json.dumps(those)}" for name, those in answers.items()]
+    recording.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 if __name__ == "__main__":

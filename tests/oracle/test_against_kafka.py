@@ -14,10 +14,11 @@ from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.oracle.comparison import UnexpectedDifference, compare
-from tests.oracle.kafka import play_all, recorded_answers, running_kafka
+from tests.oracle.kafka import SHARE_RECORDING, play_all, play_all_sharing, recorded_answers, running_kafka
 from tests.oracle.playing import Script
 from tests.oracle.random_scripts import random_script
 from tests.oracle.scripts import SCRIPTS
+from tests.oracle.sharing import expected_of_logmq
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -51,6 +52,17 @@ def logmq_port(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 def test_kafka_answers_as_recorded(kafka_port: int) -> None:
     """So test_recorded_answers.py compares with the real thing."""
     assert dict(zip(SCRIPTS, play_all(SCRIPTS.values(), kafka_port), strict=True)) == recorded_answers()
+
+
+def test_kafkas_share_groups_answer_as_recorded(kafka_port: int) -> None:
+    """The same for the scripts of sharing.py."""
+    assert play_all_sharing(kafka_port) == recorded_answers(SHARE_RECORDING)
+
+
+def test_share_groups_give_the_same_answers(logmq_port: int) -> None:
+    """With real processes, and locks that take their time to expire."""
+    recorded = recorded_answers(SHARE_RECORDING)
+    assert play_all_sharing(logmq_port) == {name: expected_of_logmq(name, recorded[name]) for name in recorded}
 
 
 def test_the_scripts_get_the_same_answers(logmq_port: int) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 from tests.oracle.comparison import RECOGNISERS, compare
-from tests.oracle.kafka import recorded_answers
+from tests.oracle.kafka import SHARE_RECORDING, recorded_answers
 from tests.oracle.playing import play
 from tests.oracle.scripts import DELIBERATE, SCRIPTS
+from tests.oracle.sharing import SHARE_DIFFERENCES, SHARE_SCRIPTS, expected_of_logmq, play_sharing
 
 from logmq.protocols.kafka.compatibility import DIFFERENCES
 from logmq.testing import Broker
@@ -25,6 +26,15 @@ def test_a_script_gets_kafkas_answers(name: str) -> None:
     assert compare(SCRIPTS[name], KAFKA[name], answers) == expected
 
 
+@pytest.mark.parametrize("name", SHARE_SCRIPTS)
+def test_a_share_group_gives_kafkas_answers(name: str) -> None:
+    """Except in the last step of the scripts that show a deliberate difference."""
+    with Broker() as broker:
+        answers = play_sharing(SHARE_SCRIPTS[name], broker.port, broker.move_time)
+    assert answers == expected_of_logmq(name, recorded_answers(SHARE_RECORDING)[name])
+
+
 def test_the_compatibility_page_lists_the_deliberate_differences() -> None:
     """Each one that the comparison accepts is on the page, and a script shows it."""
     assert set(DIFFERENCES) >= set(RECOGNISERS) == set(DELIBERATE)
+    assert set(DIFFERENCES) >= {difference for difference, _ in SHARE_DIFFERENCES.values()}

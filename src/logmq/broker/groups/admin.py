@@ -50,13 +50,7 @@ class GroupAdmin:
     @routed("groups.report")
     async def report(self, name: str) -> GroupReport:
         """One group with its members and offsets. Raises: UnknownGroup."""
-        await self._find(name)
-        return self._groups.of(name).report(name, self._node)
-
-    async def _find(self, name: str) -> None:
-        """Look for the queues of an unknown group, which another broker may have created a moment ago."""
-        if not self._groups.of(name).exists(name):
-            await self._groups.refresh_queues()
+        return (await self._groups.find(name)).report(name, self._node)
 
     async def offsets(self, names: Sequence[str]) -> dict[str, Offsets]:
         """The committed offsets of each of these groups; empty for a group that does not exist."""
@@ -112,8 +106,7 @@ class GroupAdmin:
     @routed("groups.delete", once=True)
     async def delete(self, name: str) -> None:
         """Delete a group without members and its offsets or queues, durably. Raises: UnknownGroup, GroupHasMembers."""
-        await self._find(name)
-        coordinator = self._groups.of(name)
+        coordinator = await self._groups.find(name)
         coordinator.check_exists(name)
         if await coordinator.delete(name) is not None:
             raise GroupHasMembers(name)

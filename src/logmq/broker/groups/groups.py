@@ -123,6 +123,12 @@ class Groups:
         """The coordinator of a group."""
         return self.coordinators.of(check_group_name(name)).coordinator
 
+    async def find(self, name: str) -> GroupCoordinator:
+        """As `of`. For an unknown group it first looks for queues that another broker may have just created."""
+        if not self.of(name).exists(name):
+            await self.refresh_queues()
+        return self.of(name)
+
     def classic(self, name: str) -> ClassicProtocol:
         """What answers the requests of the classic protocol for a group."""
         return self.of(name).classic_protocol(name)

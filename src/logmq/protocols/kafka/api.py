@@ -22,6 +22,7 @@ SYNC_GROUP = 14
 SASL_HANDSHAKE = 17
 API_VERSIONS = 18
 SASL_AUTHENTICATE = 36
+SHARE_FETCH = 78
 TAKE_JOBS = 10_000
 ACKNOWLEDGE_JOBS = 10_001
 
@@ -149,6 +150,16 @@ _TABLE = (
         needs("describe group", "describe topic")),
     Api(74, "list_config_resources", 0, 1, 0, "settings.list_config_resources", needs("describe_configs cluster")),
     Api(75, "describe_topic_partitions", 0, 0, 0, "cluster.describe_topic_partitions", needs("describe topic")),
+    Api(76, "share_group_heartbeat", 1, 1, 0, "share_groups.heartbeat_frame", needs("read group", "describe topic")),
+    Api(77, "share_group_describe", 1, 1, 0, "share_groups.describe", needs("describe group", "describe topic")),
+    Api(SHARE_FETCH, "share_fetch", 1, 2, 0, "share_fetch.handle_frame", needs("read group", "read topic")),
+    Api(79, "share_acknowledge", 1, 2, 0, "share_fetch.handle_frame", needs("read group", "read topic")),
+    Api(90, "describe_share_group_offsets", 0, 1, 0, "share_offsets.describe_offsets",
+        needs("describe group", "describe topic")),
+    Api(91, "alter_share_group_offsets", 0, 0, 0, "share_offsets.alter_offsets",
+        needs("read group", "read topic"), Audited("offsets.set", None, "group_id")),
+    Api(92, "delete_share_group_offsets", 0, 0, 0, "share_offsets.delete_offsets",
+        needs("delete group", "read topic"), Audited("queue.delete", None, "group_id")),
 )  # fmt: skip
 
 APIS: Mapping[int, Api] = {api.key: api for api in _TABLE}

@@ -37,7 +37,7 @@ def _has_changed(item: Fields) -> bool:
     """Whether an item has no error; one with topics or partitions, in one of them at least."""
     if item.get("error_code", ErrorCode.none) is not ErrorCode.none:
         return False
-    parts = item.get("topics", item.get("partitions"))
+    parts = item.get("topics", item.get("responses", item.get("partitions")))
     return parts is None or any(map(_has_changed, parts))
 
 

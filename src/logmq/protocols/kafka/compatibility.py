@@ -49,8 +49,8 @@ REMARKS: Mapping[str, str] = {
     " `metadata.recovery.strategy=none`",
     "list_transactions": "the transactions that this broker coordinates; patterns use RE2 syntax, without `\\b` and"
     " Unicode classes",
-    "api_versions": "the Java client also gets the features of Kafka 4.4: `metadata.version`, `group.version` and"
-    " `transaction.version`",
+    "api_versions": "the Java client also gets the features of Kafka 4.4: `metadata.version`, `group.version`,"
+    " `share.version` and `transaction.version`",
     "offset_for_leader_epoch": "the only epoch is 0, which ends at the high watermark, whichever broker leads",
     "describe_acls": "SECURITY_DISABLED if `authentication` is off",
     "create_acls": "`*` matches all names or all users, never part of a name; hosts must be IP addresses",
@@ -70,6 +70,13 @@ REMARKS: Mapping[str, str] = {
     " changes back only when it is empty; members of both protocols can share it, so processes can be replaced one by"
     " one, in either direction",
     "describe_topic_partitions": "up to 2,000 partitions per answer",
+    "share_group_heartbeat": "see [share groups](#share-groups); creates the queues for the topics that the client may"
+    " read",
+    "share_fetch": "up to 10,000 partitions in a session, and 10,000 records or 8 MiB in an answer",
+    "share_acknowledge": "answered when the acknowledgements are durable; up to 100,000 offsets in a request",
+    "describe_share_group_offsets": "the lag is the number of unfinished jobs, including delayed ones",
+    "alter_share_group_offsets": "an offset beyond the end of the partition gets OFFSET_OUT_OF_RANGE",
+    "delete_share_group_offsets": "deletes the group's queue for each topic",
 }
 """Remarks on APIs, by their names in the table."""
 
@@ -94,7 +101,6 @@ it names.
 """
 
 NOT_SPOKEN: Mapping[str, tuple[str, ...]] = {
-    "share groups": ("ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge"),
     "delegation tokens": ("CreateDelegationToken", "RenewDelegationToken", "DescribeDelegationToken"),
     "client metrics": ("GetTelemetrySubscriptions", "PushTelemetry"),
 }
@@ -103,8 +109,8 @@ NOT_SPOKEN: Mapping[str, tuple[str, ...]] = {
 _DIFFERENCES = """
 ## Differences from Kafka
 
-Tests send the same produce, transaction and group requests to LogMQ and to Apache Kafka 4.4, and compare the answers.
-These differences are deliberate.
+Tests send the same produce, transaction, group and share group requests to LogMQ and to Apache Kafka 4.4, and compare
+the answers. These differences are deliberate.
 
 | situation | Kafka | LogMQ |
 | --- | --- | --- |
@@ -166,8 +172,53 @@ DIFFERENCES: Mapping[str, Difference] = {
         "the same producer id with the next epoch",
         "a new producer id, because the data directory may be a restored copy",
     ),
+    "share_late_ack": Difference(
+        "a share consumer acknowledges a record that is finished, or one beyond those that were handed out",
+        "accepts the first if all earlier records are finished too; INVALID_REQUEST for the second",
+        "INVALID_RECORD_STATE, with a message that says which it is",
+    ),
+    "share_partial_ack": Difference(
+        "a request accepts some records of a partition and releases others, and holds only some of them",
+        "INVALID_RECORD_STATE, and applies nothing",
+        "INVALID_RECORD_STATE, but applies each type of acknowledgement whose records are all held",
+    ),
+    "share_start_offset": Difference(
+        "DescribeShareGroupOffsets asks for a start offset",
+        "may answer an earlier one, or -1 before the first acknowledgement",
+        "answers the offset of the oldest unfinished record",
+    ),
 }
 """The tests that compare the broker with Kafka accept only these differences."""
+
+_SHARE_GROUPS = """
+## Share groups
+
+A share group (KIP-932) works on LogMQ's [queues](queues.md), which it can share with workers of the other protocols.
+Java's `KafkaShareConsumer`, confluent-kafka's `ShareConsumer`, franz-go and Kafka's share tools are tested. A group that
+only Kafka clients have used has Kafka's defaults, so it starts at the end of its topics unless you change that first:
+
+```sh
+kafka-configs.sh --bootstrap-server localhost:8080 --alter --group mailers \\
+    --add-config share.auto.offset.reset=earliest
+kafka-console-share-consumer.sh --bootstrap-server localhost:8080 --group mailers --topic emails
+```
+
+All [settings of queues](queues.md#settings) can be set in this way. Delays, back-off, ordering by key and deduplication
+apply to share consumers too. These differences from Kafka are deliberate:
+
+| | Kafka | LogMQ |
+| --- | --- | --- |
+| a record that takes long | stops its partition once 2,000 later records have been handed out | holds up no other; `share.partition.max.record.locks` counts only locked records |
+| assignment | spreads the partitions over the members | every member gets all partitions of its topics |
+| members after a restart or a failover | are restored | get UNKNOWN_MEMBER_ID, and join again |
+| `share.acquire.mode=batch_optimized` | may return more than `max.poll.records` | never returns more, like `record_limit` |
+| `fetch.min.bytes` | waits for that many bytes | answers as soon as one record is ready |
+| a request to a broker that is not the partition's leader | NOT_LEADER_OR_FOLLOWER | is served |
+| bounds | locks of 15 to 60 seconds, 2 to 10 deliveries, 200 members | locks of 100 ms to 7 days, 1 to 10,000 deliveries, 10,000 members |
+| retention | deletes records that have not been delivered | [waits for the group](queues.md#retention-and-compaction) |
+| the dead-letter topic (KIP-1191) | needs the prefix `dlq.` and `errors.deadletterqueue.group.enable` | can be any topic that the client who sets it may write to |
+| a dead letter | has the key and the value only with `errors.deadletterqueue.copy.record.enable`, and never the headers | is a copy of the whole record, unless that setting is `false` |
+"""  # noqa: E501 - a table row cannot be wrapped
 
 _OFFSETS = """
 ## Committed offsets
@@ -192,7 +243,7 @@ PLAIN: Mapping[str, str] = {
     " The text protocol and HTTP show the position of the first byte. A fetch from any offset in between"
     " returns the record",
     "`kcat -o -100`": "the records in the last 100 bytes, and always the last record",
-    "lag": "in bytes; 0 at the end",
+    "lag": "in bytes; 0 at the end. For a share group, in records",
     "delivery reports": "contain an offset only if the record was sent alone. Clients would number the"
     " records of a batch"
     " consecutively, which is wrong here, so they get a negative offset, which means unknown",
@@ -224,6 +275,7 @@ def page() -> str:
         + _NEXT.format(missing="\n".join(missing))
         + _DIFFERENCES
         + "".join([f"| {' | '.join(difference)} |\n" for difference in DIFFERENCES.values()])
+        + _SHARE_GROUPS
         + _OFFSETS
         + _PLAIN
         + "".join([f"| {about} | {remark} |\n" for about, remark in PLAIN.items()])

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from logmq.broker.groups.settings import GROUP_SETTINGS
 from logmq.config import SETTINGS, TOPIC_SETTINGS, Config, show_address
+from logmq.config.groups import QUEUE_SETTINGS, QueueSetting
 from logmq.config.ignored_settings import IGNORED_SETTINGS
 from logmq.model import SettingValue, TopicMetadata
 from logmq.protocols.kafka.encoding import Fields, Shared
@@ -282,17 +283,28 @@ def _fields(name: str, kind: Type, meaning: str, chain: list[Fields], detail: De
 
 
 def describe_group(
-    own: Mapping[str, int], config: Config, names: Iterable[str] | None = None, detail: Detail = BRIEF
+    own: Mapping[str, object], config: Config, names: Iterable[str] | None, detail: Detail, *, kafka_only: bool
 ) -> list[Fields]:
     """The settings of a group that has set these itself: all, or those in `names` that exist."""
     described: list[Fields] = []
-    for name in _chosen(GROUP_SETTINGS, names):
-        setting = GROUP_SETTINGS[name]
-        chain = _broker_chain(f"group.{name}", setting, config)
+    for name in _chosen([*GROUP_SETTINGS, *QUEUE_SETTINGS], names):
+        if (row := QUEUE_SETTINGS.get(name)) is None:
+            kind, meaning = Type.INT, SETTINGS[GROUP_SETTINGS[name]].meaning
+            chain = _broker_chain(f"group.{name}", GROUP_SETTINGS[name], config)
+        else:
+            default = row.kafka_default if kafka_only else row.default
+            kind, meaning = _queue_setting_type(row), row.meaning
+            chain = [_synonym(name, _text(default), ConfigSource.DEFAULT)]
         if name in own:
             chain = [_synonym(name, _text(own[name]), ConfigSource.GROUP), *chain]
-        described.append(_fields(name, Type.INT, SETTINGS[setting].meaning, chain, detail, read_only=False))
+        described.append(_fields(name, kind, meaning, chain, detail, read_only=False))
     return described
+
+
+def _queue_setting_type(row: QueueSetting) -> Type:
+    if isinstance(row.default, bool | str):
+        return Type.BOOLEAN if isinstance(row.default, bool) else Type.STRING
+    return Type.INT if row.name.startswith("share.") else Type.LONG
 
 
 # -- the broker --------------------------------------------------------------------------------------------------------

@@ -32,6 +32,7 @@ from logmq.protocols.kafka.api import (
     PRODUCE,
     SASL_AUTHENTICATE,
     SASL_HANDSHAKE,
+    SHARE_FETCH,
     SYNC_GROUP,
     TAKE_JOBS,
 )
@@ -48,7 +49,8 @@ T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 _LOGINS = frozenset({SASL_HANDSHAKE, SASL_AUTHENTICATE})
-_LONG_POLLS = frozenset({FETCH, TAKE_JOBS})
+_LONG_POLLS = frozenset({FETCH, SHARE_FETCH, TAKE_JOBS})
+_FETCHES = frozenset({FETCH, SHARE_FETCH})
 _ENDED_BY_NEXT_REQUEST = frozenset({TAKE_JOBS})
 _ENDED_BY_DRAIN = _LONG_POLLS | {JOIN_GROUP, SYNC_GROUP}
 """These wait for other clients and leave nothing half done, so a broker that stops cancels them."""
@@ -88,6 +90,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         "_frames",
         "_in_flight",
         "_in_flight_size",
+        "_is_shut_down",
         "_make_context",
         "_queue_size_max",
         "_quota_timer",
@@ -128,6 +131,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._quota_timer: asyncio.TimerHandle | None = None
         """Blocks the requests: the client's user has exceeded its quota."""
         self._closing = False
+        self._is_shut_down = False
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
@@ -206,6 +210,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._cancel_blocking(_LONG_POLLS)
         self._in_flight.clear()
         self._context.broker.groups.expected.close(self._context)
+        for callback in list(self._context.on_close.values()):
+            callback(self._is_shut_down)
         if self._quota_timer is not None:
             self._quota_timer.cancel()
 
@@ -239,7 +245,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         if key != PRODUCE:
             if self._in_flight:
                 return True
-            return key == FETCH and self._is_over_quota(self._context.session.rates.fetch)
+            return key in _FETCHES and self._is_over_quota(self._context.session.rates.fetch)
         if self._in_flight_size >= self._queue_size_max or self._is_over_quota(self._context.session.rates.produce):
             return True
         self._backpressure = self._context.broker.records.backpressure()
@@ -404,6 +410,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def shutdown(self) -> None:
         """Accept no more requests, and close the connection once those in progress are answered."""
+        self._is_shut_down |= not self._closing
         self._closing = True
         self._requests.clear()
         self._cancel_blocking(_ENDED_BY_DRAIN)

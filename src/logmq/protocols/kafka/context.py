@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from logmq.broker.broker import BrokerCore
@@ -44,6 +45,8 @@ class KafkaContext:
     session: Session
     sasl: Sasl = field(default_factory=Sasl)
     repeats: Repeats = field(default_factory=Repeats)
+    on_close: dict[object, Callable[[bool], None]] = field(default_factory=dict)
+    """What to call when the connection has ended, by who asks for it. The argument is whether the broker closed it."""
 
     @property
     def access(self) -> Access:

@@ -77,7 +77,6 @@ CODES: Mapping[type[errors.LogMQError], ErrorCode] = {
     errors.UnknownQueue: ErrorCode.unknown_topic_or_partition,
     errors.TooManyQueues: ErrorCode.group_max_size_reached,
     errors.InvalidJobHeader: ErrorCode.invalid_record,
-    errors.InvalidJobRequest: ErrorCode.invalid_request,
     errors.UnknownJob: ErrorCode.invalid_record_state,
     errors.LockLost: ErrorCode.invalid_record_state,
     errors.JobFinished: ErrorCode.invalid_record_state,
@@ -191,6 +190,13 @@ def refusal_code(refusal: GroupRefusal | None) -> ErrorCode:
 def group_code(error: errors.LogMQError) -> ErrorCode:
     """The code of an error in a request for a group."""
     return _STORING.get(type(error)) or code_of(error)
+
+
+def share_code(error: errors.LogMQError) -> ErrorCode:
+    """The code of an error in ShareFetch or ShareAcknowledge, whose clients know only the errors of partitions."""
+    if isinstance(error, errors.NotCoordinator | errors.CoordinatorLoading | errors.Throttled):
+        return ErrorCode.not_leader_or_follower
+    return ErrorCode.unknown_topic_or_partition if isinstance(error, errors.UnknownGroup) else code_of(error)
 
 
 def transaction_code(error: errors.LogMQError, version: int, fenced_since: int) -> ErrorCode:

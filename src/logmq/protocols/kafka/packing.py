@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import struct
 
+from logmq.limits import KIB
+from logmq.protocols.kafka.framing import Frame, response_header
+
 _I16 = struct.Struct(">h")
 _I32 = struct.Struct(">i")
 _SHORT = [bytes((number,)) for number in range(0x80)]
+_LARGE_PIECE_SIZE = 64 * KIB
+"""From this size on, sending a piece separately is cheaper than copying it."""
 
 
 def count_of(count: int, flexible: bool) -> bytes:
@@ -32,3 +37,17 @@ def uvarint(number: int) -> bytes:
         number >>= 7
     encoded.append(number)
     return bytes(encoded)
+
+
+def gathered(frame: Frame, parts: list[bytes]) -> list[bytes]:
+    """Join small pieces, keep large ones as they are, and put the header in place of the first."""
+    parts[0] = response_header(frame, sum(map(len, parts)))
+    pieces: list[bytes] = []
+    small: list[bytes] = []
+    for part in parts:
+        if len(part) < _LARGE_PIECE_SIZE:
+            small.append(part)
+        else:
+            pieces += (b"".join(small), part)
+            small = []
+    return [*pieces, b"".join(small)]

@@ -20,11 +20,11 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.records import records_in
 from logmq.errors import Damaged
-from logmq.limits import INDEX_INTERVAL, READ_SIZE
+from logmq.limits import DECOMPRESSED_SIZE_MAX, INDEX_INTERVAL, READ_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
-from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME
-from logmq.records.records import batch_of, encode_values, varint
+from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, headers
+from logmq.records.records import batch_of, encode_values, values, varint
 from logmq.storage.conversion import NO_TIME, stretches
 from logmq.storage.engine import Appended, Chunk
 
@@ -83,16 +83,35 @@ def as_batches(chunk: Chunk, size_max: int, encode: Encode = encode_payloads, *,
 def _batch(chunk: Chunk, starts: list[int], ends: list[int], timestamp_ms: int, encode: Encode) -> bytes:
     base = starts[0]
     deltas = [end - base - 1 for end in ends]
-    body, count = encode(frames.cut(chunk.data, starts, ends[-1]), deltas)
+    encoded = encode(frames.cut(chunk.data, starts, ends[-1]), deltas)
+    return _batch_of(chunk.first_offset + base, deltas, encoded, timestamp_ms)
+
+
+def _batch_of(base_offset: int, deltas: list[int], encoded: tuple[bytes, int], timestamp_ms: int) -> bytes:
+    body, count = encoded
     return batch_of(
         body=body,
-        base_offset=chunk.first_offset + base,
+        base_offset=base_offset,
         last_offset_delta=deltas[-1],
         record_count=count,
         base_timestamp_ms=timestamp_ms,
         max_timestamp_ms=timestamp_ms,
         attributes=0 if timestamp_ms == NO_TIME else LOG_APPEND_TIME,
     )
+
+
+def at_last_bytes(data: bytes, starts: Sequence[int]) -> tuple[bytes, list[int]]:
+    """Move the records of some batches from the first bytes of their frames to the last. Returns the offsets too."""
+    moved: list[bytes] = []
+    offsets: list[int] = []
+    for position, header in headers(data):
+        payloads = [value or b"" for value in values(data[position : position + header.size], DECOMPRESSED_SIZE_MAX)]
+        own = starts[len(offsets) : len(offsets) + len(payloads)]
+        ends = [start + frames.HEADER_SIZE + len(payload) for start, payload in zip(own, payloads, strict=True)]
+        deltas = [end - 1 - own[0] for end in ends]
+        moved.append(_batch_of(own[0], deltas, encode_payloads(payloads, deltas), header.max_timestamp_ms))
+        offsets += [end - 1 for end in ends]
+    return b"".join(moved), offsets
 
 
 async def find_frame(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:

@@ -8,7 +8,7 @@ match `api.py`.
 mypy infers `object` for the items of an array that is passed straight to a generic function such as `in_turns`. Assign
 the array to a variable of type `Sequence[item type]` first; the item types follow their request below.
 
-Produce is decoded by hand, in `produce_request.py`.
+Produce is decoded by hand, in `produce_request.py`; ShareFetch and ShareAcknowledge in `share_messages.py`.
 """
 
 from kio.schema.add_offsets_to_txn.v0 import request as add_offsets_to_txn_v0
@@ -23,6 +23,7 @@ from kio.schema.alter_partition_reassignments.v0 import request as alter_partiti
 from kio.schema.alter_partition_reassignments.v1 import request as alter_partition_reassignments_v1
 from kio.schema.alter_replica_log_dirs.v1 import request as alter_replica_log_dirs_v1
 from kio.schema.alter_replica_log_dirs.v2 import request as alter_replica_log_dirs_v2
+from kio.schema.alter_share_group_offsets.v0 import request as alter_share_group_offsets_v0
 from kio.schema.alter_user_scram_credentials.v0 import request as alter_user_scram_credentials_v0
 from kio.schema.api_versions.v0 import request as api_versions_v0
 from kio.schema.api_versions.v4 import request as api_versions_v4
@@ -42,6 +43,7 @@ from kio.schema.delete_groups.v0 import request as delete_groups_v0
 from kio.schema.delete_groups.v2 import request as delete_groups_v2
 from kio.schema.delete_records.v0 import request as delete_records_v0
 from kio.schema.delete_records.v2 import request as delete_records_v2
+from kio.schema.delete_share_group_offsets.v0 import request as delete_share_group_offsets_v0
 from kio.schema.delete_topics.v1 import request as delete_topics_v1
 from kio.schema.delete_topics.v6 import request as delete_topics_v6
 from kio.schema.describe_acls.v1 import request as describe_acls_v1
@@ -59,6 +61,8 @@ from kio.schema.describe_log_dirs.v5 import request as describe_log_dirs_v5
 from kio.schema.describe_producers.v0 import request as describe_producers_v0
 from kio.schema.describe_quorum.v0 import request as describe_quorum_v0
 from kio.schema.describe_quorum.v2 import request as describe_quorum_v2
+from kio.schema.describe_share_group_offsets.v0 import request as describe_share_group_offsets_v0
+from kio.schema.describe_share_group_offsets.v1 import request as describe_share_group_offsets_v1
 from kio.schema.describe_topic_partitions.v0 import request as describe_topic_partitions_v0
 from kio.schema.describe_transactions.v0 import request as describe_transactions_v0
 from kio.schema.describe_user_scram_credentials.v0 import request as describe_user_scram_credentials_v0
@@ -101,6 +105,8 @@ from kio.schema.offset_for_leader_epoch.v4 import request as offset_for_leader_e
 from kio.schema.sasl_authenticate.v0 import request as sasl_authenticate_v0
 from kio.schema.sasl_authenticate.v2 import request as sasl_authenticate_v2
 from kio.schema.sasl_handshake.v1 import request as sasl_handshake_v1
+from kio.schema.share_group_describe.v1 import request as share_group_describe_v1
+from kio.schema.share_group_heartbeat.v1 import request as share_group_heartbeat_v1
 from kio.schema.sync_group.v0 import request as sync_group_v0
 from kio.schema.sync_group.v5 import request as sync_group_v5
 from kio.schema.txn_offset_commit.v0 import request as txn_offset_commit_v0
@@ -225,3 +231,16 @@ ListConfigResources = (
 )
 DescribeTopicPartitions = describe_topic_partitions_v0.DescribeTopicPartitionsRequest
 Cursor = describe_topic_partitions_v0.Cursor
+ShareGroupHeartbeat = share_group_heartbeat_v1.ShareGroupHeartbeatRequest
+ShareGroupDescribe = share_group_describe_v1.ShareGroupDescribeRequest
+DescribeShareGroupOffsets = (
+    describe_share_group_offsets_v0.DescribeShareGroupOffsetsRequest
+    | describe_share_group_offsets_v1.DescribeShareGroupOffsetsRequest
+)
+ShareOffsetsGroup = (
+    describe_share_group_offsets_v0.DescribeShareGroupOffsetsRequestGroup
+    | describe_share_group_offsets_v1.DescribeShareGroupOffsetsRequestGroup
+)
+AlterShareGroupOffsets = alter_share_group_offsets_v0.AlterShareGroupOffsetsRequest
+AlteredShareTopic = alter_share_group_offsets_v0.AlterShareGroupOffsetsRequestTopic
+DeleteShareGroupOffsets = delete_share_group_offsets_v0.DeleteShareGroupOffsetsRequest

@@ -39,7 +39,13 @@ class TopicNames:
 
     def find(self, id: UUID) -> str | None:
         """The name of the topic with this id; None if there is none."""
-        number = id.int - _NAMESPACE
+        return self._find(id.int - _NAMESPACE)
+
+    def find_bytes(self, id: bytes) -> str | None:
+        """The same for an id as it is sent."""
+        return self._find(int.from_bytes(id) - _NAMESPACE)
+
+    def _find(self, number: int) -> str | None:
         name = self._by_id.get(number)
         if name is not None and self._is_still(name, number):
             return name

@@ -17,7 +17,9 @@ from logmq.model import TopicPartition
 async def beat(rig, member="m", epoch=0, topics=None):
     topics = frozenset([TOPIC] if topics is None else topics) if topics or not epoch else None
     groups = rig.broker.groups.of(GROUP).groups_of(ShareGroups)
-    return await groups.heartbeat(GROUP, ShareHeartbeat(member, epoch, None, "app", "/127.0.0.1", topics))
+    return await groups.heartbeat(
+        GROUP, ShareHeartbeat(member, epoch, None, "app", "/127.0.0.1", topics), lambda _: True
+    )
 
 
 @on_both_engines

@@ -46,8 +46,8 @@ async def test_old_clients_get_no_supported_feature_of_level_0(client: AdminSess
     assert [(one.name, one.min_version, one.max_version) for one in old.supported_features] == [
         ("metadata.version", 7, 33)
     ]
-    assert [one.min_version for one in new.supported_features] == [0, 7, 0]
-    assert [one.max_version_level for one in old.finalized_features] == [1, 33, 2]
+    assert [one.min_version for one in new.supported_features] == [0, 7, 0, 0]
+    assert [one.max_version_level for one in old.finalized_features] == [1, 33, 2, 2]
 
 
 async def test_transactions_are_listed_by_a_pattern(client: AdminSession) -> None:

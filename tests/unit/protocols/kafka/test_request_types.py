@@ -11,10 +11,10 @@ from typing import Any, get_args
 import pytest
 
 from logmq.protocols.kafka import requests
-from logmq.protocols.kafka.api import APIS, PRODUCE
+from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.schemas import fields_of, request_schema
 
-DECODED = [api for api in APIS.values() if api.key != PRODUCE]
+DECODED = [api for api in APIS.values() if api.name not in {"produce", "share_fetch", "share_acknowledge"}]
 
 
 def field_names(schema: Any) -> Iterator[str]:

@@ -14,6 +14,7 @@ from kio.schema.errors import ErrorCode
 from tests.unit.broker.groups.classic.scene import subscription
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import fetch_fields
+from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.config import Config
 from logmq.protocols.kafka.api import APIS
@@ -204,6 +205,23 @@ REQUESTS: dict[str, dict[str, Any]] = {
     },
     "consumer_group_describe": {"group_ids": ("modern",), "include_authorized_operations": True},
     "describe_topic_partitions": {"topics": ({"name": "orders"},), "response_partition_limit": 10, "cursor": None},
+    "share_group_heartbeat": {
+        "group_id": "workers",
+        "member_id": "m",
+        "member_epoch": 0,
+        "subscribed_topic_names": ("orders",),
+    },
+    "share_group_describe": {"group_ids": ("workers",), "include_authorized_operations": True},
+    "share_fetch": {},
+    "share_acknowledge": {},
+    "describe_share_group_offsets": {
+        "groups": ({"group_id": "workers", "topics": ({"topic_name": "orders", "partitions": (0,)},)},),
+    },
+    "alter_share_group_offsets": {
+        "group_id": "workers",
+        "topics": ({"topic_name": "orders", "partitions": ({"partition_index": 0, "start_offset": 0},)},),
+    },
+    "delete_share_group_offsets": {"group_id": "workers", "topics": ({"topic_name": "orders"},)},
 }
 """A request of each API for something that is there."""
 
@@ -221,6 +239,12 @@ async def client(tmp_path: Path) -> AsyncIterator[AdminSession]:
 async def answered(client: AdminSession, name: str) -> Any:
     """Send a request in the last version that names topics; returns the response."""
     fields = REQUESTS[name]
+    if name in {"share_fetch", "share_acknowledge"}:
+        id = topic_id(client.broker.topics.get("orders"))
+        opened = await client.ask("share_fetch", **share_fields("workers", "m", 0, id))
+        return (
+            opened if name == "share_fetch" else await client.ask(name, **share_fields("workers", "m", 1, id, ["0a"]))
+        )
     return await client.ask(name, BY_NAME.get(name), **fields)
 
 
@@ -240,6 +264,7 @@ def codes_in(message: Any) -> Iterator[ErrorCode]:
 
 def rule_for(right: Right, name: str) -> str:
     group = "group:modern" if name.startswith("consumer_group") else NAMES[ResourceType.GROUP]
+    group = "group:workers" if "share" in name else group
     resource = group if right.type is ResourceType.GROUP else NAMES[right.type]
     return f"allow alice {right.operation.name} {resource}"
 
@@ -257,6 +282,8 @@ async def test_an_api_needs_what_the_table_says(client: AdminSession, name: str)
     await answered(root, "offset_commit")
     if name == "consumer_group_describe":
         await answered(root, "consumer_group_heartbeat")
+    if "share" in name:
+        await answered(root, "share_group_heartbeat" if name == "share_group_describe" else "alter_share_group_offsets")
     if name == "create_topics":
         await answered(root, "delete_topics")
     rules = [rule_for(right, name) for right in NEEDS[name]]

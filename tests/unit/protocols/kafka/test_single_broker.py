@@ -102,6 +102,7 @@ async def test_features_are_for_clients_that_can_read_them(client: AdminSession)
     assert [(one.name, one.max_version_level) for one in java.finalized_features] == [
         ("group.version", 1),
         ("metadata.version", 33),
+        ("share.version", 2),
         ("transaction.version", 2),
     ]
     old = await client.ask("api_versions", client_software_name="kcat", client_software_version="1.7.1")

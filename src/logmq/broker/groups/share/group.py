@@ -41,6 +41,8 @@ class ShareResult(Struct, frozen=True):
     reason: str = ""
     epoch: int = 0
     assignment: PartitionCounts | None = None
+    interval_ms: int = 0
+    """When the next heartbeat is due."""
 
 
 class ShareMember(Struct):

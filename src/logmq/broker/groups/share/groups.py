@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+
+from msgspec.structs import replace
 
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.member import Caller
@@ -18,7 +20,7 @@ from logmq.broker.groups.share.group import (
     ShareHeartbeat,
     ShareResult,
 )
-from logmq.errors import GroupInUse, InternalTopic, InvalidTopicName, NotCoordinator, UnknownTopic
+from logmq.errors import GroupInUse, InvalidTopicName, NotCoordinator, UnknownTopic
 from logmq.limits import GROUP_MEMBER_COUNT_MAX, GROUP_MEMBER_SIZE_MAX
 from logmq.model import TopicPartition
 from logmq.turns import in_turns
@@ -29,10 +31,10 @@ class ShareGroups(GroupType[ShareGroup]):
 
     name = SHARE
 
-    async def heartbeat(self, name: str, beat: ShareHeartbeat) -> ShareResult:
-        """Let a member join, stay or leave, and create the queues for its topics.
+    async def heartbeat(self, name: str, beat: ShareHeartbeat, may_read: Callable[[str], bool]) -> ShareResult:
+        """Let a member join, stay or leave, and create the queues for those of its topics that it may read.
 
-        Durability: the queues of its assignment are stored when it returns.
+        Durability: the queues are stored when it returns.
         Raises: GroupInUse, TooManyQueues, NotCoordinator, CoordinatorLoading, DiskFull, Unavailable.
         """
         if (refused := self._check(name, beat)) is not None:
@@ -42,15 +44,16 @@ class ShareGroups(GroupType[ShareGroup]):
             self._count(self.groups[name])
             return ShareResult(epoch=LEAVING_EPOCH)
         topics = self.groups[name].members[beat.member_id].topics if beat.topics is None else beat.topics
-        assignment = await self._open_queues(name, topics)
+        assignment = await self._open_queues(name, topics, may_read)
         if (refused := self._check(name, beat)) is not None:  # the group may have changed in the meantime
             return refused
         group = self.groups.setdefault(name, ShareGroup(name))
-        deadline_ms = self._now_ms() + self.coordinator.host.queues.settings_of(name).session_timeout_ms
+        settings = self.coordinator.host.queues.settings_of(name)
+        deadline_ms = self._now_ms() + settings.session_timeout_ms
         result = group.heartbeat(beat, assignment, deadline_ms)
         self._count(group)
         self._wake_by(name, deadline_ms, lambda: self._tick(group))
-        return result
+        return replace(result, interval_ms=min(settings.heartbeat_interval_ms, settings.session_timeout_ms // 2))
 
     def _check(self, name: str, beat: ShareHeartbeat) -> ShareResult | None:
         """The answer to a heartbeat that must be refused. Raises: GroupInUse, NotCoordinator."""
@@ -75,14 +78,16 @@ class ShareGroups(GroupType[ShareGroup]):
             return None
         return ShareResult(GroupRefusal.GROUP_FULL, reason)
 
-    async def _open_queues(self, name: str, topics: Iterable[str]) -> PartitionCounts:
-        """Make sure that the group has a queue for each of these topics that exists, and return their partitions."""
+    async def _open_queues(self, name: str, topics: Iterable[str], may_read: Callable[[str], bool]) -> PartitionCounts:
+        """Create the missing queues for these topics, and return the partitions of the topics that exist."""
         host, assignment = self.coordinator.host, {}
         async for topic_name in in_turns(sorted(topics)):
-            with suppress(UnknownTopic, InvalidTopicName, InternalTopic):
+            with suppress(UnknownTopic, InvalidTopicName):
                 topic = self.coordinator.topics.get(topic_name)
+                if topic.internal:
+                    continue
                 known = host.queue_registry.of_group(name).get(topic_name)
-                if known is None or known.topic_id != topic.id:
+                if (known is None or known.topic_id != topic.id) and may_read(topic_name):
                     await host.queues.open(name, topic_name, is_kafka=True)
                 assignment[topic.id] = topic.partition_count
         return assignment

@@ -24,19 +24,19 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError, OffsetOutOfRange
-from logmq.limits import KIB, MIB
+from logmq.limits import MIB
 from logmq.model import OFFSETS_TOPIC, Bounds, TopicMetadata, TopicPartition
 from logmq.protocols.kafka.api import FETCH
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE, Answer, read_in_thread
 from logmq.protocols.kafka.errors import check_epoch, code_of
-from logmq.protocols.kafka.framing import Frame, response_header
+from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.gaps import LATE_S, has_records, without_gaps
 from logmq.protocols.kafka.leader_hints import LeaderHints
 from logmq.protocols.kafka.messages import read_request
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
-from logmq.protocols.kafka.packing import count_of, string_of
+from logmq.protocols.kafka.packing import count_of, gathered, string_of
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames
 from logmq.records import batches
@@ -63,9 +63,6 @@ _FULL_REQUEST_EPOCHS = frozenset({-1, 0})
 """Session epochs of requests that name all their partitions: -1 wants no session, 0 a new one."""
 _TURN_PARTITION_COUNT = 200
 """Partitions read before other clients get their turn."""
-
-_LARGE_PIECE_SIZE = 64 * KIB
-"""From this size on, sending a piece separately is cheaper than copying it."""
 
 RESPONSE_SIZE_MAX = 16 * MIB
 """The size of the records in one response, give or take one batch, whatever the client asks for. So a thousand
@@ -304,7 +301,7 @@ def _pack(
             parts.append(b"\x00")
     if flexible:
         parts.append(tags)
-    return _gathered(frame, parts)
+    return gathered(frame, parts)
 
 
 def _pack_partition(parts: list[bytes], version: int, index: int, fetched: Fetched) -> None:
@@ -322,17 +319,3 @@ def _pack_partition(parts: list[bytes], version: int, index: int, fetched: Fetch
     parts.append(records)
     if flexible:
         parts.append(tags)
-
-
-def _gathered(frame: Frame, parts: list[bytes]) -> list[bytes]:
-    """Join small pieces, keep large ones as they are, and put the header in front."""
-    parts[0] = response_header(frame, sum(map(len, parts)))
-    gathered: list[bytes] = []
-    small: list[bytes] = []
-    for part in parts:
-        if len(part) < _LARGE_PIECE_SIZE:
-            small.append(part)
-        else:
-            gathered += (b"".join(small), part)
-            small = []
-    return [*gathered, b"".join(small)]

@@ -209,7 +209,7 @@ def _consumer_failure(name: str, code: ErrorCode, message: str) -> Fields:
 
 
 async def delete_groups(request: requests.DeleteGroups, context: KafkaContext) -> Fields:
-    """Delete groups without members, and their committed offsets.
+    """Delete groups without members, and their committed offsets or queues.
 
     Delete one group after another. Durability: deleted when this returns.
     """
@@ -220,7 +220,7 @@ async def delete_groups(request: requests.DeleteGroups, context: KafkaContext) -
 async def _delete_group(name: str, context: KafkaContext) -> Fields:
     try:
         context.access.require(Operation.DELETE, ResourceType.GROUP, name)
-        code = refusal_code(await context.broker.groups.of(name).delete(name))
+        code = refusal_code(await (await context.broker.groups.find(name)).delete(name))
     except LogMQError as error:
         return {"group_id": name, "error_code": group_code(error), "error_message": str(error)}
     return {"group_id": name, "error_code": code}

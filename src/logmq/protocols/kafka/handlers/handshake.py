@@ -29,9 +29,14 @@ version 0 on to log in, although they send version 1.
 Source: KAFKA-18659."""
 
 
-_FEATURES = {"group.version": (0, 1), "metadata.version": (7, 33), "transaction.version": (0, 2)}
+_FEATURES = {
+    "group.version": (0, 1),
+    "metadata.version": (7, 33),
+    "share.version": (0, 2),
+    "transaction.version": (0, 2),
+}
 """The lowest and the current level of each feature, as in Kafka 4.4: the consumer groups of KIP-848, the release that
-tools show (33 is 4.4-IV2), and the transactions of KIP-890."""
+tools show (33 is 4.4-IV2), share groups with dead letters, and the transactions of KIP-890."""
 _LEVEL_0_SINCE = 4
 """Clients that send an older version fail on a supported feature whose lowest level is 0 (KAFKA-17011)."""
 _NO_NODE = -1

@@ -15,6 +15,7 @@ from logmq.config.ignored_settings import check_names, parse_overrides
 from logmq.errors import InternalTopic, LogMQError, shown
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.model import TopicMetadata
+from logmq.protocols.jobs import require_settings
 from logmq.protocols.kafka import configs
 from logmq.protocols.kafka.configs import TOPIC_CONFIGS, Detail, Resource, Type, value_of
 from logmq.protocols.kafka.context import KafkaContext
@@ -81,7 +82,8 @@ def _configs_of(resource: requests.DescribedResource, detail: Detail, context: K
     if int(resource.resource_type) == Resource.GROUP:
         context.access.require(Operation.DESCRIBE_CONFIGS, ResourceType.GROUP, resource.resource_name)
         own = context.broker.groups.settings.own(check_group_name(resource.resource_name))
-        return configs.describe_group(own, context.config, names, detail)
+        kafka_only = context.broker.queue_registry.is_kafka_only(resource.resource_name)
+        return configs.describe_group(own, context.config, names, detail, kafka_only=kafka_only)
     raise _unknown_resource(resource.resource_type)
 
 
@@ -148,7 +150,7 @@ class Alteration(Generic[R]):
     """What an API makes of the settings in a request."""
 
     of_topic: Callable[[R, TopicMetadata, KafkaContext], Changes]
-    of_group: Callable[[R, Mapping[str, int]], Changes]
+    of_group: Callable[[R, Mapping[str, object]], Changes]
     """By the request's resource, and the settings that the group has of its own."""
     only_resets: Callable[[R], bool]
     """Whether all settings in the request's resource are reset to the broker's values."""
@@ -201,6 +203,7 @@ async def _alter_topic(resource: R, validate_only: bool, context: KafkaContext, 
 async def _alter_group(resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]) -> None:
     settings = context.broker.groups.settings
     changes = alteration.of_group(resource, settings.own(resource.resource_name))
+    require_settings(context.access, resource.resource_name, changes)
     settings.check(resource.resource_name, changes)
     if not validate_only and changes:
         await settings.alter(resource.resource_name, changes)
@@ -274,7 +277,7 @@ def _topic_changes(resource: requests.IncrementalResource, topic: TopicMetadata,
     return {config.name: _new_value(config, topic, context) for config in resource.configs}
 
 
-def _group_changes(resource: requests.IncrementalResource, _own: Mapping[str, int]) -> Changes:
+def _group_changes(resource: requests.IncrementalResource, _own: Mapping[str, object]) -> Changes:
     """The new values of a group's settings, none of which is a list. Raises: ApiError."""
     for config in resource.configs:
         if int(config.config_operation) not in {ConfigOperation.SET, ConfigOperation.DELETE}:

@@ -1,0 +1,188 @@
+"""The requests and responses of ShareFetch and ShareAcknowledge, parsed and packed by hand: a worker sends one for
+every batch of jobs, and kio would take longer than the queue does.
+
+    request    group id | member id | session epoch i32
+               | ShareFetch: max wait, min bytes, max bytes, max records, batch size (all i32), acquire mode i8 (v2+)
+               | is renew bool (v2+)
+               | topics: id | partitions: index i32 | batches: first offset i64, last offset i64, types array of i8
+               | ShareFetch: forgotten topics: id | partitions array of i32
+
+    response   throttle time i32 | error i16 | message | lock time i32 (ShareAcknowledge from v2 on)
+               | topics: id | partitions: index i32 | ShareFetch: error i16, message | acknowledgement's error i16,
+                 message | current leader: id i32, epoch i32
+                 | ShareFetch: records | acquired: first offset i64, last offset i64, delivery count i16
+               | node endpoints
+
+Arrays and strings are compact, and each structure ends with tagged fields. Sources: KIP-932, KIP-1206, KIP-1222.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+from kio.schema.errors import ErrorCode
+from msgspec import Struct
+
+from logmq.protocols.kafka.api import SHARE_FETCH
+from logmq.protocols.kafka.framing import BadFrame, Frame, skip_tags, uvarint_at
+from logmq.protocols.kafka.messages import MalformedKafkaRequest
+from logmq.protocols.kafka.packing import gathered, string_of, uvarint
+
+RENEW_SINCE = 2
+
+_I32 = struct.Struct(">i")
+_LIMITS = struct.Struct(">iiiii")
+_RANGE = struct.Struct(">qq")
+_I16 = struct.Struct(">h")
+_ACQUIRED = struct.Struct(">qqhx")
+_ID_SIZE = 16
+_NO_ERROR = b"\x00\x00\x00"
+_NO_LEADER = struct.pack(">iix", -1, -1)
+
+AckBatch: TypeAlias = tuple[int, int, bytes]
+"""The first and the last offset, and one acknowledgement type for all of them or one for each."""
+
+
+class ShareRequest(Struct, gc=False):
+    """Either request. Topics are keyed by the bytes of their ids."""
+
+    group: str
+    member: str
+    epoch: int
+    wait_ms: int = 0
+    size_min: int = 0
+    size_max: int = 0
+    count_max: int = 0
+    is_renew: bool = False
+    topics: dict[bytes, dict[int, list[AckBatch]]] = {}
+    forgotten: dict[bytes, list[int]] = {}
+    has_acks: bool = False
+
+
+class Failure(Struct, frozen=True):
+    """An error as a response reports it."""
+
+    code: ErrorCode
+    message: str
+
+
+class PartitionAnswer(Struct, gc=False):
+    """What a response says about one partition."""
+
+    failure: Failure | None = None
+    ack_failure: Failure | None = None
+    records: bytes = b""
+    offsets: Sequence[int] = ()
+    """Those of the acquired records, in ascending order."""
+    attempts: Sequence[int] = ()
+
+
+Answers: TypeAlias = dict[bytes, dict[int, PartitionAnswer]]
+"""By topic id and partition."""
+
+
+def parse_request(frame: Frame) -> ShareRequest:
+    """Decode a request. Raises: MalformedKafkaRequest."""
+    try:
+        return _parse(bytes(frame.data), frame.position, frame.key == SHARE_FETCH, frame.version >= RENEW_SINCE)
+    except (struct.error, IndexError, ValueError, BadFrame) as error:
+        raise MalformedKafkaRequest(f"API {frame.key} version {frame.version}: {error}") from error
+
+
+def _parse(data: bytes, position: int, is_fetch: bool, has_renew: bool) -> ShareRequest:
+    group, position = _bytes_at(data, position)
+    member, position = _bytes_at(data, position)
+    request = ShareRequest(group.decode(), member.decode(), *_I32.unpack_from(data, position))
+    position += _I32.size
+    if is_fetch:
+        request.wait_ms, request.size_min, request.size_max, request.count_max, _ = _LIMITS.unpack_from(data, position)
+        position += _LIMITS.size + has_renew  # the acquire mode makes no difference: the count is never exceeded
+    if has_renew:
+        request.is_renew = bool(data[position])
+        position += 1
+    count, position = _count_at(data, position)
+    for _ in range(count):
+        position = _parse_topic(data, position, request)
+    count, position = _count_at(data, position) if is_fetch else (0, position)
+    for _ in range(count):
+        indexes = request.forgotten.setdefault(data[position : position + _ID_SIZE], [])
+        index_count, position = _count_at(data, position + _ID_SIZE)
+        indexes += struct.unpack_from(f">{index_count}i", data, position)
+        position = skip_tags(data, position + index_count * _I32.size)
+    skip_tags(data, position)
+    return request
+
+
+def _parse_topic(data: bytes, position: int, request: ShareRequest) -> int:
+    partitions = request.topics.setdefault(data[position : position + _ID_SIZE], {})
+    count, position = _count_at(data, position + _ID_SIZE)
+    for _ in range(count):
+        batches = partitions.setdefault(_I32.unpack_from(data, position)[0], [])
+        batch_count, position = _count_at(data, position + _I32.size)
+        for _ in range(batch_count):
+            first, last = _RANGE.unpack_from(data, position)
+            types, position = _bytes_at(data, position + _RANGE.size)
+            batches.append((first, last, types))
+            position = skip_tags(data, position)
+            request.has_acks = True
+        position = skip_tags(data, position)
+    return skip_tags(data, position)
+
+
+def _count_at(data: bytes, position: int) -> tuple[int, int]:
+    count, position = uvarint_at(data, position)
+    if not 0 < count <= len(data) - position:
+        raise ValueError("an array is null, or reaches beyond its request")
+    return count - 1, position
+
+
+def _bytes_at(data: bytes, position: int) -> tuple[bytes, int]:
+    """Null is empty. If the bytes reach beyond the request, reading the next field fails."""
+    size, position = uvarint_at(data, position)
+    end = position + max(0, size - 1)
+    return data[position:end], end
+
+
+def pack_response(
+    frame: Frame, failure: Failure | None, lock_ms: int, answers: Answers, throttle_time_ms: int = 0
+) -> list[bytes]:
+    """The response in pieces, so that the records are not copied."""
+    is_fetch = frame.key == SHARE_FETCH
+    parts = [b"", _I32.pack(throttle_time_ms), _error(failure)]
+    if is_fetch or frame.version >= RENEW_SINCE:
+        parts.append(_I32.pack(lock_ms))
+    parts.append(uvarint(len(answers) + 1))
+    for id, partitions in answers.items():
+        parts += (id, uvarint(len(partitions) + 1))
+        _pack_partitions(parts, partitions, is_fetch)
+        parts.append(b"\x00")
+    parts.append(b"\x01\x00")
+    return gathered(frame, parts)
+
+
+def _pack_partitions(parts: list[bytes], partitions: Mapping[int, PartitionAnswer], is_fetch: bool) -> None:
+    for index, one in partitions.items():
+        parts += (_I32.pack(index), _error(one.failure) if is_fetch else b"", _error(one.ack_failure), _NO_LEADER)
+        if is_fetch:
+            ranges = _acquired(one.offsets, one.attempts)
+            parts += (uvarint(len(one.records) + 1), one.records, uvarint(len(ranges) + 1), *ranges)
+        parts.append(b"\x00")
+
+
+def _error(failure: Failure | None) -> bytes:
+    return _NO_ERROR if failure is None else _I16.pack(failure.code.value) + string_of(failure.message, True)
+
+
+def _acquired(offsets: Sequence[int], attempts: Sequence[int]) -> list[bytes]:
+    """The runs of consecutive offsets with the same delivery count."""
+    count = len(offsets)
+    if count and offsets[-1] - offsets[0] == count - 1 and attempts.count(attempts[0]) == count:
+        return [_ACQUIRED.pack(offsets[0], offsets[-1], attempts[0])]
+    ranges, first = [], 0
+    for number in range(1, count + 1):
+        if number == count or offsets[number] != offsets[number - 1] + 1 or attempts[number] != attempts[first]:
+            ranges.append(_ACQUIRED.pack(offsets[first], offsets[number - 1], attempts[first]))
+            first = number
+    return ranges

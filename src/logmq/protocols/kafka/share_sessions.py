@@ -1,0 +1,168 @@
+"""Share sessions (KIP-932): what a broker remembers of a share consumer between its requests.
+
+A session has the partitions that the consumer fetches from, and an epoch that counts its requests. It lasts until the
+consumer closes it, or until the connection that opened it is lost. The jobs that it still holds are then released.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from itertools import islice
+from weakref import WeakKeyDictionary
+
+from kio.schema.errors import ErrorCode
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.jobs import Outcome
+from logmq.errors import LogMQError
+from logmq.limits import GROUPS_SIZE_MAX, KIB
+from logmq.model import TopicPartition
+from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.errors import ApiError
+from logmq.protocols.kafka.share_messages import ShareRequest
+from logmq.protocols.kafka.topic_ids import TopicNames
+
+OPENING_EPOCH = 0
+CLOSING_EPOCH = -1
+
+SESSION_PARTITIONS_MAX = 10_000
+"""The partitions of one session, and of one request. Answering for so many takes some tens of milliseconds."""
+
+_EPOCH_MAX = 2**31 - 1
+_SESSION_SIZE = 2 * KIB
+_PARTITION_SIZE = 100
+"""Estimates of the memory that a session takes, in bytes."""
+
+
+class ShareSession:
+    """One consumer's session with this broker."""
+
+    __slots__ = ("context", "epoch", "group", "member", "partitions", "plain_offsets", "size")
+
+    def __init__(self, group: str, member: str, context: KafkaContext) -> None:
+        self.group = group
+        self.member = member
+        self.context = context
+        """The connection that opened it."""
+        self.epoch = OPENING_EPOCH
+        """That of the next request."""
+        self.partitions: dict[bytes, list[int]] = {}
+        """By topic id."""
+        self.plain_offsets: dict[TopicPartition, dict[int, int]] = {}
+        """For the jobs from plain topics: the queue's offset by the one that the consumer knows, oldest first."""
+        self.size = 0
+
+    def note_plain(self, partition: TopicPartition, offsets: dict[int, int], count_max: int) -> None:
+        """Remember the offsets of new jobs. Beyond `count_max` the oldest are forgotten: their locks have expired."""
+        known = self.plain_offsets.setdefault(partition, {})
+        for offset in known.keys() & offsets:
+            del known[offset]
+        known.update(offsets)
+        for offset in list(islice(known, max(0, len(known) - count_max))):
+            del known[offset]
+
+    def queue_offsets(self, partition: TopicPartition, offsets: list[int], *, keep: bool) -> list[int]:
+        """The queue's offsets for those in an acknowledgement. With `keep`, the jobs stay with the consumer."""
+        known = self.plain_offsets.get(partition)
+        if not known:
+            return offsets
+        found = [known.pop(offset, offset) for offset in offsets]
+        if keep:
+            known.update([pair for pair in zip(offsets, found, strict=True) if pair[0] != pair[1]])
+        return found
+
+
+class ShareSessions:
+    """The sessions of one broker. Belongs to the event loop's thread."""
+
+    def __init__(self) -> None:
+        self._sessions: dict[tuple[str, str], ShareSession] = {}
+        self._size = 0
+        self._releasing: set[asyncio.Task[None]] = set()
+
+    def open(self, request: ShareRequest, context: KafkaContext) -> ShareSession:
+        """Open a session. It replaces an earlier one of the member, whose jobs stay locked. Raises: ApiError."""
+        session = ShareSession(request.group, request.member, context)
+        if (earlier := self._sessions.get((request.group, request.member))) is not None:
+            session.plain_offsets = earlier.plain_offsets
+            self._remove(earlier)
+        self.update(session, request)
+        self._sessions[session.group, session.member] = session
+        context.on_close[session] = lambda by_broker: self._lose(session, by_broker)
+        session.epoch += 1
+        return session
+
+    def resume(self, request: ShareRequest) -> ShareSession:
+        """The session that a request continues or closes. Raises: ApiError."""
+        session = self._sessions.get((request.group, request.member))
+        if session is None:
+            raise ApiError(ErrorCode.share_session_not_found, "the member has no share session here; open a new one")
+        if request.epoch not in {session.epoch, CLOSING_EPOCH}:
+            reason = f"the share session expects epoch {session.epoch}, not {request.epoch}; open a new session"
+            raise ApiError(ErrorCode.invalid_share_session_epoch, reason)
+        session.epoch = session.epoch % _EPOCH_MAX + 1
+        return session
+
+    def update(self, session: ShareSession, request: ShareRequest) -> None:
+        """Add the partitions that a ShareFetch names, and remove those that it forgets. Raises: ApiError."""
+        changed = {}
+        for id in request.topics.keys() | request.forgotten.keys():
+            before = session.partitions.get(id, [])
+            after = {*before, *request.topics.get(id, ())}.difference(request.forgotten.get(id, ()))
+            if len(after) != len(before) or id in request.forgotten:
+                changed[id] = sorted(after)
+        if session.size and not changed:
+            return
+        partitions = {id: indexes for id, indexes in {**session.partitions, **changed}.items() if indexes}
+        count = sum(map(len, partitions.values()))
+        size = _SESSION_SIZE + _PARTITION_SIZE * (count + 2 * len(partitions))
+        if count > SESSION_PARTITIONS_MAX:
+            reason = f"a share session can have at most {SESSION_PARTITIONS_MAX} partitions, not {count}"
+            raise ApiError(ErrorCode.invalid_request, reason)
+        if self._size + size - session.size > GROUPS_SIZE_MAX:
+            reason = "the broker's memory limit for share sessions is reached; retry later"
+            raise ApiError(ErrorCode.share_session_limit_reached, reason)
+        self._size += size - session.size
+        session.partitions, session.size = partitions, size
+
+    def is_open(self, session: ShareSession) -> bool:
+        """Whether the session has been neither closed nor replaced."""
+        return self._sessions.get((session.group, session.member)) is session
+
+    async def close(self, session: ShareSession) -> None:
+        """Close a session and release its jobs. Their attempts count, since one may have made the consumer stop."""
+        if self.is_open(session):
+            self._remove(session)
+            await _release(session, Outcome.RETRY)
+
+    def _lose(self, session: ShareSession, by_broker: bool) -> None:
+        """As `close`. But if the broker has ended the connection, as it does when it stops, no attempt counts."""
+        self._remove(session)
+        task = asyncio.ensure_future(_release(session, Outcome.RETURN if by_broker else Outcome.RETRY))
+        self._releasing.add(task)
+        task.add_done_callback(self._releasing.discard)
+
+    def _remove(self, session: ShareSession) -> None:
+        del self._sessions[session.group, session.member]
+        del session.context.on_close[session]
+        self._size -= session.size
+
+
+async def _release(session: ShareSession, outcome: Outcome) -> None:
+    broker, partitions = session.context.broker, None
+    if not broker.alone:  # the member keeps the jobs that it got from other brokers
+        names = TopicNames(broker)
+        named = [(names.find_bytes(id), indexes) for id, indexes in session.partitions.items()]
+        partitions = [TopicPartition(name, index) for name, indexes in named if name for index in indexes]
+    if broker.queue_registry.of_group(session.group):
+        with suppress(LogMQError):  # then the locks expire
+            await broker.queues.release_worker(session.group, session.member, outcome, partitions)
+
+
+_SESSIONS: WeakKeyDictionary[BrokerCore, ShareSessions] = WeakKeyDictionary()
+
+
+def sessions_of(broker: BrokerCore) -> ShareSessions:
+    """The sessions of a broker; a process may have several brokers."""
+    return _SESSIONS.get(broker) or _SESSIONS.setdefault(broker, ShareSessions())

@@ -133,6 +133,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._closing = False
         self._is_shut_down = False
 
+    @property
+    def job_workers(self) -> set[str]:
+        """See `KafkaContext.job_workers`."""
+        return self._context.job_workers
+
     # -- called by the transport -------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

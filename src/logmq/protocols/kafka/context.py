@@ -47,6 +47,8 @@ class KafkaContext:
     repeats: Repeats = field(default_factory=Repeats)
     on_close: dict[object, Callable[[bool], None]] = field(default_factory=dict)
     """What to call when the connection has ended, by who asks for it. The argument is whether the broker closed it."""
+    job_workers: set[str] = field(default_factory=set)
+    """The workers of the Python API that have used this connection. `logmq.testing` counts them as alive."""
 
     @property
     def access(self) -> Access:

@@ -131,6 +131,44 @@ groups:
           summary: "{{ $labels.consumergroup }} falls behind in {{ $labels.topic }}"
           description: Its lag has stayed high and kept growing for 30 minutes. Add consumers, or find out what slows them down.
 
+      - alert: LogMQJobsWait
+        expr: logmq_queue_oldest_ready_age_seconds > 1800
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has been ready for {{ $value | humanizeDuration }}"
+          description: Its workers have stopped or cannot keep up. Start more, or delete the group if it is no longer used.
+
+      - alert: LogMQDeadLetters
+        expr: increase(logmq_queue_dead_letters_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have failed permanently"
+          description: The console shows their errors. Fix the cause, then retry or cancel them.
+
+      - alert: LogMQLocksExpire
+        expr: rate(logmq_queue_locks_expired_total[10m]) > 0.1 * rate(logmq_queue_jobs_taken_total[10m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than a tenth of the locks of {{ $labels.consumergroup }} in {{ $labels.topic }} expire"
+          description: Workers crash, or jobs take longer than their locks and run twice. Extend the locks, or raise the lock time.
+
+      - alert: LogMQJobsLost
+        expr: increase(logmq_queue_jobs_lost_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Unfinished jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have lost their messages"
+          description: The messages were deleted or damaged. The console and the broker's log name the offsets.
+
+      - alert: LogMQQueueProblem
+        expr: logmq_queue_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue of {{ $labels.consumergroup }} for {{ $labels.topic }} reports a problem"
+          description: For example, its dead letters cannot be stored. The queue's page in the console has the details.
+
       - alert: LogMQTransactionHoldsReadersBack
         expr: time() - logmq_open_transaction_start_time_seconds > 300
         for: 1m

@@ -41,6 +41,8 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Exposition]:
     with BrokerProcess(tmp_path_factory.mktemp("monitored") / "data", *tls) as broker:
         broker.ask(b"PRODUCE t a", b"CONSUME t 0", b"CONSUME nothing 0", b"COMMIT g t 5")
         broker.ask(b"CREATE b format=batch", b"COMMIT g b 0")
+        receipt = broker.ask(b"TAKE workers t")[0].split()[1]
+        broker.ask(b"DONE workers t %b" % receipt)
         producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "transactional.id": "open"})
         producer.init_transactions(60)
         producer.begin_transaction()

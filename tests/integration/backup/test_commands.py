@@ -24,7 +24,7 @@ def wait_until(broker: BrokerProcess, state: str = "ok") -> dict:
     began = time.monotonic()
     while (waited_s := time.monotonic() - began) < 60:
         found = backup_of(broker)
-        if found["state"] == state and (state != "ok" or (waited_s > 0.1 and found["lag_s"] < waited_s)):
+        if found["state"] == state and (state != "ok" or found["lag_s"] <= waited_s):
             return found
         time.sleep(0.02)
     raise AssertionError(found)
@@ -88,6 +88,14 @@ def test_an_empty_directory_is_refused_and_stays_empty(tmp_path):
         with pytest.raises(StartupError, match=r"refusing to overwrite the backup.*--backup-restore"):
             Broker(tmp_path / "empty", backup=tmp_path / "backup").start()
     assert list((tmp_path / "empty").iterdir()) == []
+
+
+def test_a_file_that_a_crash_has_left_in_the_backup_is_removed(tmp_path):
+    (tmp_path / "packs").mkdir()
+    for name in (".keep", f".00000001-0000000001-9.{'0f' * 16}"):
+        (tmp_path / "packs" / name).touch()
+    Broker(backup=tmp_path).start().close()
+    assert [one.name for one in (tmp_path / "packs").iterdir()] == [".keep"]
 
 
 def test_a_topic_is_restored_from_before_it_was_deleted(tmp_path):

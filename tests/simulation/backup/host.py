@@ -123,11 +123,15 @@ class Host:
                 bounds,
                 await self.read(partition),
                 store.statistics(partition).last_append_ms,
+                [one for one in self._entries(partition) if one.offset < bounds.high_watermark],
                 store._logs[partition].producers.rows(),
                 store.undecided(partition),
                 store.aborted(partition, bounds.log_start_offset, bounds.high_watermark),
             )
         return state
+
+    def _entries(self, partition: TopicPartition) -> list:
+        return [entry for segment in self.store._logs[partition].segments for entry in segment.index.salvage()]
 
     async def read(self, partition: TopicPartition) -> list[bytes | tuple[int, int]]:
         """All bytes of a log, with the ranges of damaged offsets between them."""

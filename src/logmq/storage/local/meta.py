@@ -399,6 +399,11 @@ class SqliteMeta:
 
         await self._run(change, grows=bool(puts))
 
+    @property
+    def change_count(self) -> int:
+        """Grows with every change."""
+        return self._database.total_changes
+
     @asynccontextmanager
     async def frozen(self) -> AsyncIterator[Mapping[str, str]]:
         """Let other calls wait during this block. It gets all rows as JSON, by table and key, for a backup.

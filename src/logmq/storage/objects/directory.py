@@ -118,6 +118,12 @@ class DirectoryObjects:
                 directory.rmdir()
 
 
+def remove_unfinished(directory: Path) -> None:
+    """Remove the files of puts that a crash has interrupted. A put in progress fails. Raises: OSError."""
+    for file in directory.glob(".*." + "[0-9a-f]" * 32):
+        file.unlink(missing_ok=True)
+
+
 def _raise_unless_gone(error: OSError) -> None:
     """A directory that is gone has no objects. One that cannot be read may have some, which must not count as lost."""
     if not isinstance(error, FileNotFoundError):

@@ -13,7 +13,6 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.limits import BACKUP_DOWNLOADS_MAX, KIB
 from logmq.storage.local.backup.format import (
     HISTORY,
@@ -70,7 +69,7 @@ class StoredObject:
 
         def check(piece: Piece) -> memoryview | None:
             view = data[positions[piece] - start :][: piece.size]
-            return view if len(view) == piece.size and crc32c(view) == piece.crc else None
+            return view if piece.matches(view) else None
 
         return await asyncio.to_thread(lambda: list(map(check, pieces)))
 

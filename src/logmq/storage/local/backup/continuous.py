@@ -18,7 +18,7 @@ from logmq.storage.local.backup.catalog import Found, find_point, show_time
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.backup.ownership import Note
 from logmq.storage.local.backup.restore import has_data, restore, select, size_of
-from logmq.storage.local.backup.source import Source
+from logmq.storage.local.backup.source import Moment, Source
 from logmq.storage.local.backup.stores import RetryingObjects, connect_to_write, giving_up
 from logmq.storage.local.backup.tidying import BytesLost, Tidier
 from logmq.storage.local.backup.writer import Writer, admit
@@ -54,8 +54,9 @@ class ContinuousBackup:
         self._restored = ""
         self._state, self._error = "starting", ""
         self._warning_due_s = -inf
-        self._covered_s = clock.monotonic()
-        self._is_idle = False
+        self._source: Source | None = None
+        self._covered = Moment(clock.monotonic(), (-1, -1))
+        """Up to when everything is in the backup, as far as this process knows."""
         self._point_ms: int | None = None
         self._stopping = asyncio.Event()
         self._has_tried = asyncio.Event()
@@ -90,6 +91,7 @@ class ContinuousBackup:
         if found is not None:
             await admit(found.point, source, self._note)
             self._point_ms = found.point.time_ms
+        self._source = source
         self._task = asyncio.create_task(self._run(source))
         with suppress(TimeoutError):
             await asyncio.wait_for(self._has_tried.wait(), _FIRST_POINT_S)
@@ -100,7 +102,7 @@ class ContinuousBackup:
             return
         self._stopping.set()
         await asyncio.wait([self._task], timeout=max(1.0, self._config.drain_timeout_ms / 1000))
-        is_complete = self._task.done() and self._state == "ok"
+        is_complete = not self.statistics().lag_s
         self._task.cancel()
         await asyncio.wait([self._task])
         if not is_complete:
@@ -114,7 +116,8 @@ class ContinuousBackup:
 
     def statistics(self) -> BackupStatistics:
         """How the backup is doing."""
-        lag_s = 0.0 if self._is_idle else max(0.0, self._clock.monotonic() - self._covered_s)
+        now = self._covered if self._source is None else self._source.now()
+        lag_s = 0.0 if now.changes == self._covered.changes else now.time_s - self._covered.time_s
         counted = self._objects
         return BackupStatistics(
             *(self._url, self._state, self._error or None, round(lag_s, 3), self._point_ms),
@@ -133,6 +136,7 @@ class ContinuousBackup:
                 _log.error("the backup is damaged, so everything is uploaded again", extra={"reason": str(error)})
                 afresh = True
             except Exception as error:
+                afresh = False
                 self._report("refused" if isinstance(error, BackupError) else "failing", error)
                 if await self._pause(_REJOIN_S):
                     return
@@ -159,7 +163,6 @@ class ContinuousBackup:
                 await asyncio.gather(tidying, return_exceptions=True)
 
     async def _ship(self, writer: Writer) -> None:
-        before, self._is_idle = self._objects.uploaded_size, False
         try:
             await writer.ship()
         except BackupError:
@@ -167,12 +170,14 @@ class ContinuousBackup:
         except (LogMQError, OSError) as error:
             self._report("failing", error)
             return
-        self._covered_s, self._is_idle = writer.covered_s, self._objects.uploaded_size == before
+        self._covered = writer.covered
         self._point_ms = None if writer.point is None else writer.point.time_ms
-        if self._error and not self._is_idle:
+        self._has_tried.set()
+        if self._objects.retrying_count:
+            return  # a request of the tidying has no answer yet
+        if self._error:
             _log.info("the backup works again", extra={"backup": self._url})
         self._state, self._error = "ok", ""
-        self._has_tried.set()
 
     async def _pause(self, seconds: float) -> bool:
         """Wait, but not once the broker is stopping. Returns whether it is."""
@@ -182,7 +187,7 @@ class ContinuousBackup:
 
     def _report(self, state: str, error: Exception) -> None:
         is_news = state == "refused" and self._state != state
-        self._state, self._error, self._is_idle = state, str(error) or repr(error), False
+        self._state, self._error = state, str(error) or repr(error)
         self._has_tried.set()
         if is_news or self._clock.monotonic() >= self._warning_due_s:
             self._warning_due_s = self._clock.monotonic() + _WARNING_INTERVAL_S

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
-from logmq.checksum import crc32c
 from logmq.limits import BACKUP_DOWNLOADS_MAX
 from logmq.model import TopicPartition
 from logmq.storage.local.backup.catalog import StoredObject, list_objects
@@ -169,7 +168,7 @@ class Download:
         position = piece.position + HEADER_SIZE * target.is_index
         if position + piece.size > self._sizes.get(target.name, 0):
             return False
-        return crc32c(self._opened.get(target.name).read_at(position, piece.size)) == piece.crc
+        return piece.matches(self._opened.get(target.name).read_at(position, piece.size))
 
     def _write(self, pieces: Mapping[Piece, memoryview]) -> None:
         for piece, data in pieces.items():

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import re
 import struct
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -31,7 +32,7 @@ from msgspec.structs import replace
 
 from logmq.checksum import crc32c
 from logmq.errors import StartupError
-from logmq.model import Format, TopicPartition
+from logmq.model import Format, Octets, TopicPartition
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry
@@ -145,6 +146,16 @@ class Piece(Struct, frozen=True, array_like=True, gc=False):
     crc: int
     offset: int
     """That of the record at `position`; -1 if none is known to begin there."""
+    is_index: bool = False
+
+    def matches(self, data: Octets) -> bool:
+        """Whether these are its bytes."""
+        return len(data) == self.size and checksum_of(data, is_index=self.is_index) == self.crc
+
+
+def checksum_of(data: Octets, before: int = 0, *, is_index: bool) -> int:
+    """CRC32C, but CRC32 for index entries: each ends with its own CRC32C, so any two have the same one as a whole."""
+    return zlib.crc32(data, before) if is_index else crc32c(data, before)
 
 
 class Header(Struct, frozen=True):

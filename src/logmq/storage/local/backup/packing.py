@@ -9,10 +9,9 @@ from typing import NamedTuple, Protocol
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.limits import BACKUP_PIECE_SIZE
 from logmq.model import Octets
-from logmq.storage.local.backup.format import Piece, Point, encode_header, pack_name, state_names
+from logmq.storage.local.backup.format import Piece, Point, checksum_of, encode_header, pack_name, state_names
 
 
 class Part(NamedTuple):
@@ -22,6 +21,7 @@ class Part(NamedTuple):
     position: int
     data: Octets
     offset: int
+    is_index: bool
 
 
 class Pack(Struct, frozen=True):
@@ -48,11 +48,12 @@ class Packer:
         """All parts so far, with those of a stream joined where they follow each other."""
         parts, self._parts, self.size = self._parts, [], 0
         pieces, buffers = [], []
-        for stream, position, data, offset in _joined(sorted(parts, key=itemgetter(0, 1))):
+        for stream, position, data, offset, is_index in _joined(sorted(parts, key=itemgetter(0, 1))):
             buffers.append(data)
             for start in range(0, len(data), BACKUP_PIECE_SIZE):
                 view = memoryview(data)[start : start + BACKUP_PIECE_SIZE]
-                pieces.append(Piece(stream, position + start, len(view), crc32c(view), -1 if start else offset))
+                crc = checksum_of(view, is_index=is_index)
+                pieces.append(Piece(stream, position + start, len(view), crc, -1 if start else offset, is_index))
         return Pack(pieces, buffers, sum(map(len, buffers)))
 
 

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Iterator, Mapping
 from functools import partial
+from itertools import count
 
 from msgspec import Struct, field
 
@@ -17,13 +18,16 @@ from logmq.checksum import crc32c
 from logmq.limits import BACKUP_PACK_SIZE, BACKUP_UPLOADS_MAX
 from logmq.model import TopicPartition
 from logmq.storage.local import checkpoint
-from logmq.storage.local.backup.format import Point, Run, StoredLog, StoredSegment, first_stream
+from logmq.storage.local.backup.format import Point, Run, StoredLog, StoredSegment, checksum_of, first_stream
 from logmq.storage.local.backup.packing import Pack, Packer, Part, Uploads
 from logmq.storage.local.backup.source import LogSnapshot, Outdated, SegmentEnd, Snapshot, Source, Version
 from logmq.storage.local.index import ENTRY_SIZE, size_up_to
 from logmq.storage.local.segment import Segment
 
 _log = logging.getLogger(__name__)
+
+_PAUSE_S = 0.01
+"""Added to the pause after each further snapshot that is outdated, so that they cannot keep the commit thread busy."""
 
 
 class _FileCopy(Struct):
@@ -74,16 +78,16 @@ class Shipper:
         self._copies: dict[TopicPartition, dict[Segment, _SegmentCopy]] = {}
         self._packer = Packer()
         self._is_outdated = False
-        self.snapshot_s = 0.0
-        """The monotonic time of the last snapshot."""
+        self.looked = source.now()
+        """The moment just before the last snapshot."""
 
     async def ship(self) -> tuple[Point, Pack] | None:
         """Upload what is new, except for a rest that is too small for an object. None if nothing has changed.
 
         Returns the changes and that rest, which the caller must write. Raises: Unavailable, OSError.
         """
-        while True:
-            self.snapshot_s = self._source.clock.monotonic()
+        for attempt in count():
+            self.looked = self._source.now()
             snapshot = await self._source.snapshot(self._versions)
             if not (snapshot.changed or snapshot.dropped or snapshot.rows is not self._rows):
                 return None
@@ -92,6 +96,7 @@ class Shipper:
             if not self._is_outdated:
                 break
             self._deletions += 1
+            await asyncio.sleep(min(1.0, attempt * _PAUSE_S))
         change, rest = await self._source.in_thread(lambda: (self._conclude(snapshot), self._packer.take()))
         self.point = self.point.followed_by(change)
         return change, rest
@@ -156,9 +161,10 @@ class Shipper:
             return copy
         copy.records, copy.next_offset = _FileCopy.of(stored.records), stored.end.offset
         entries = _FileCopy.of(stored.entries)
-        count = entries.size // ENTRY_SIZE
+        entry_count = entries.size // ENTRY_SIZE
         # Recovery after a crash may choose other boundaries.
-        if count <= end.entry_count and crc32c(segment.index.encoded(0, count)) == stored.entries_crc:
+        crc = checksum_of(segment.index.encoded(0, min(entry_count, end.entry_count)), is_index=True)
+        if entry_count <= end.entry_count and crc == stored.entries_crc:
             copy.entries, copy.entries_crc = entries, stored.entries_crc
         return copy
 
@@ -188,15 +194,15 @@ class Shipper:
     def _add_entries(self, copy: _SegmentCopy, entries: memoryview, size: int) -> memoryview:
         """Add the first `size` bytes of some entries; returns the others."""
         if size:
-            self._add(copy.entries, bytes(entries[:size]), -1)
-            copy.entries_crc = crc32c(entries[:size], copy.entries_crc)
+            self._add(copy.entries, bytes(entries[:size]), -1, is_index=True)
+            copy.entries_crc = checksum_of(entries[:size], copy.entries_crc, is_index=True)
         return entries[size:]
 
-    def _add(self, copy: _FileCopy, data: bytes, offset: int) -> None:
+    def _add(self, copy: _FileCopy, data: bytes, offset: int, *, is_index: bool = False) -> None:
         if not copy.stream:
             copy.stream = self._next_stream
             self._next_stream += 1
-        self._packer.add(Part(copy.stream, copy.size, data, offset))
+        self._packer.add(Part(copy.stream, copy.size, data, offset, is_index))
         copy.size += len(data)
 
     def _conclude(self, snapshot: Snapshot) -> Point:

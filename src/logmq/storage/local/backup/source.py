@@ -7,7 +7,7 @@ comes too late is told so and takes a new snapshot. So a backup that is behind c
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -32,6 +32,13 @@ Version: TypeAlias = tuple[int, int, tuple[Segment, ...], int]
 
 class Outdated(Exception):
     """Files were removed or changed after the snapshot."""
+
+
+class Moment(NamedTuple):
+    """A monotonic time, and counters that stay the same for as long as clients change nothing."""
+
+    time_s: float
+    changes: tuple[int, int]
 
 
 class SegmentEnd(Struct, frozen=True):
@@ -87,7 +94,7 @@ class Source:
         self._maintenance = maintenance
         self._gate = gate
         self.meta = meta
-        self.clock = clock
+        self._clock = clock
         self.in_thread = maintenance.in_thread
         self._damaged: set[PartitionLog] = set()
         """Logs whose indexes are to be repaired before the next snapshot."""
@@ -96,6 +103,10 @@ class Source:
     def commit(self) -> int:
         """The number of the last commit."""
         return self._commits.journal.commit
+
+    def now(self) -> Moment:
+        """This moment."""
+        return Moment(self._clock.monotonic(), (self.commit, self.meta.change_count))
 
     async def snapshot(self, known: Mapping[TopicPartition, Version]) -> Snapshot:
         """The logs that differ from these versions, and the topics and users, all at the same moment.
@@ -123,7 +134,7 @@ class Source:
             if known.get(partition) != version and not isinstance(log.spec, CopySpec):
                 count = len(segments[-1].index)
                 changed.append(LogSnapshot(log, version, segments, log.index_changes, end, count, state_of(log, end)))
-        return Snapshot(self.commit, self.clock.now_ms(), changed, known.keys() - self._logs.keys(), rows)
+        return Snapshot(self.commit, self._clock.now_ms(), changed, known.keys() - self._logs.keys(), rows)
 
     def read(self, snapshot: LogSnapshot, segment: Segment, read: Callable[[], T]) -> T:
         """What `read` finds in the files of a segment. For a work thread. Raises: Outdated, OSError."""

@@ -8,9 +8,10 @@ from contextlib import suppress
 from typing import TypeVar
 
 from logmq.model import Octets
-from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.format import HISTORY, PACKS, RECENT, STATES, BackupError
 from logmq.storage.objects.connecting import connect, directory_of
 from logmq.storage.objects.contract import Objects, ServiceTimeout
+from logmq.storage.objects.directory import remove_unfinished
 from logmq.storage.objects.errors import is_refusal
 
 T = TypeVar("T")
@@ -28,7 +29,9 @@ async def connect_to_write(url: str) -> Objects:
     """
     if (directory := directory_of(url)) is not None:
         with suppress(OSError):  # the test reports it
-            directory.mkdir(0o700, parents=True)
+            directory.mkdir(0o700, parents=True, exist_ok=True)
+            for kind in (STATES, RECENT, HISTORY, PACKS):
+                remove_unfinished(directory / kind)
     return await connect(url)
 
 
@@ -50,19 +53,25 @@ class RetryingObjects:
         self._objects = objects
         self._on_failure = on_failure
         self.uploaded_size = self.request_count = self.failure_count = 0
+        self.retrying_count = 0
+        """Requests that have failed, and have no answer yet."""
 
     async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
         attempt, pause_s = 0, RETRY_S
-        while True:
-            self.request_count += 1
-            try:
-                return await request()
-            except ServiceTimeout as error:
-                attempt += 1
-                self.failure_count += 1
-                self._on_failure(error, attempt)
-            await asyncio.sleep(pause_s)
-            pause_s = min(_RETRY_MAX_S, 2 * pause_s)
+        try:
+            while True:
+                self.request_count += 1
+                try:
+                    return await request()
+                except ServiceTimeout as error:
+                    attempt += 1
+                    self.failure_count += 1
+                    self.retrying_count += attempt == 1
+                    self._on_failure(error, attempt)
+                await asyncio.sleep(pause_s)
+                pause_s = min(_RETRY_MAX_S, 2 * pause_s)
+        finally:
+            self.retrying_count -= attempt > 0
 
     async def put(self, name: str, *parts: Octets) -> None:
         """See `Objects.put`. An attempt that arrives late does no harm, as it has the same bytes."""

@@ -213,7 +213,7 @@ class _Repacking:
             return
         for piece, data in zip(pieces, contents, strict=True):
             if data is not None:
-                self._packer.add(Part(piece.stream, piece.position, bytes(data), piece.offset))
+                self._packer.add(Part(piece.stream, piece.position, bytes(data), piece.offset, piece.is_index))
             elif piece.stream in self._streams or piece.stream >= self._next_stream:
                 raise BytesLost(f"{stored.name} is damaged")
         if self._packer.size >= BACKUP_PACK_SIZE // 2:

@@ -24,8 +24,8 @@ class Writer:
         self._shipper = shipper
         self._last_change: Point | None = None
         self._unwritten: tuple[Point, Pack] | None = None
-        self.covered_s = 0.0
-        """The monotonic time up to which everything is in the backup, once `ship` has returned."""
+        self.covered = shipper.looked
+        """The moment up to which everything is in the backup, once `ship` has returned."""
 
     @classmethod
     async def join(cls, objects: Objects, source: Source, note: Note, *, afresh: bool = False) -> Writer:
@@ -56,7 +56,7 @@ class Writer:
             change, rest = self._unwritten
             await self._write(change, rest)
             self._last_change, self._unwritten = change, None
-        self.covered_s = self._shipper.snapshot_s
+        self.covered = self._shipper.looked
 
     async def _write(self, change: Point, rest: Pack) -> None:
         objects, generation = self._objects, self.uploads.generation

@@ -1,0 +1,57 @@
+"""The store is away for an hour: the broker keeps serving, warns, and catches up."""
+
+import asyncio
+from collections.abc import Callable
+
+from msgspec.structs import replace
+from tests.simulation.backup.host import CONFIG
+
+from logmq.storage.local.backup.continuous import ContinuousBackup
+from logmq.storage.local.backup.ownership import Note
+
+
+async def until(condition: Callable[[], object]) -> None:
+    while not condition():  # noqa: ASYNC110 - it depends on threads
+        await asyncio.sleep(0.001)
+
+
+async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(site, caplog):
+    host, bucket = site.host, site.bucket
+    backup = ContinuousBackup(bucket, Note(host.disk), replace(CONFIG, backup_interval_ms=1), site.clock)
+    await backup.start(host.source)
+    await host.topics.create("short", format=None, overrides={"retention.ms": "5m"})
+    await host.topics.create("keys", format=None, overrides={"cleanup.policy": "compact"})
+    await host.put("short", b"early" * 500)
+    await until(lambda: backup._covered.changes == host.source.now().changes)
+    bucket.away, began_ms, objects = True, site.clock.ms, set(bucket.objects)
+    while site.clock.ms < began_ms + 3600_000:
+        await host.put("short", b"x" * 500)
+        await host._append()
+        await host._maintain()
+        await host.settle()
+    failures = backup.statistics().failed_requests
+    await until(lambda: backup.statistics().failed_requests > failures)
+    found = backup.statistics()
+    assert (found.state, found.error, found.lag_s >= 3600) == ("failing", "the object store does not answer", True)
+    assert 30 <= caplog.text.count("the backup is not working") <= 61
+    assert "short.log" not in host.disk.sizes()
+    assert host.store._logs[host.topics.get("keys").partitions()[0]].freed_size > 0
+    assert set(bucket.objects) == objects
+
+    bucket.away = False
+    await until(lambda: backup.statistics().state == "ok" and not backup.statistics().lag_s)
+    await backup.close()
+    restored, outcome = await site.restore()
+    assert outcome.findings() == []
+    assert await restored.state() == await host.state()
+
+
+async def test_a_stop_during_an_outage_says_that_the_backup_is_behind(site, caplog, monkeypatch):
+    backup = ContinuousBackup(site.bucket, Note(site.host.disk), replace(CONFIG, drain_timeout_ms=0), site.clock)
+    await backup.start(site.host.source)
+    monkeypatch.setattr("logmq.storage.local.backup.stores.RETRY_S", 0.1)
+    site.bucket.away = True
+    await site.host.put("t", b"only here")
+    site.clock.ms += 1
+    await backup.close()
+    assert "the latest changes are not in the backup" in caplog.text

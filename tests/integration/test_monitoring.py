@@ -38,7 +38,8 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Exposition]:
     """What a broker serves that has done a little of everything."""
     pair = Authority(tmp_path_factory.mktemp("certificates")).sign("server")
     tls = (f"--tls-cert={pair.certificate}", f"--tls-key={pair.key}")
-    with BrokerProcess(tmp_path_factory.mktemp("monitored") / "data", *tls) as broker:
+    backup = f"--backup={tmp_path_factory.mktemp('backup')}"
+    with BrokerProcess(tmp_path_factory.mktemp("monitored") / "data", *tls, backup) as broker:
         broker.ask(b"PRODUCE t a", b"CONSUME t 0", b"CONSUME nothing 0", b"COMMIT g t 5")
         broker.ask(b"CREATE b format=batch", b"COMMIT g b 0")
         receipt = broker.ask(b"TAKE workers t")[0].split()[1]

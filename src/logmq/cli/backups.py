@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime
-from typing import Any
 
 import click
 
@@ -53,13 +52,15 @@ class Moment(click.ParamType[int, str]):
         raise click.BadParameter(f"{value!r}: use a time such as 2026-01-31T08:00, or 15m for 15 minutes ago")
 
 
-def from_option(**attributes: Any) -> Any:
-    """`--from`, which may come from the broker's variable."""
-    defaults = {"required": True, "envvar": _SETTING.variable, "show_envvar": True}
-    defaults["help"] = "The backup, such as s3://bucket/path or a directory."
-    return click.option("url", "--from", type=BackupAddress(), **defaults | attributes)
-
-
+from_option = click.option(
+    "url",
+    "--from",
+    type=BackupAddress(),
+    required=True,
+    envvar=_SETTING.variable,
+    show_envvar=True,
+    help="The backup, such as s3://bucket/path or a directory.",
+)
 until_option = click.option(
     "until_ms",
     "--until",

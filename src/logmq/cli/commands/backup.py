@@ -38,7 +38,7 @@ from logmq.storage.statistics import BackupStatistics
 
 
 @click.group(cls=CommandGroup, invoke_without_command=True, no_args_is_help=True)
-@click.option("url", "--to", type=BackupAddress(), help="Where to write a one-off backup: a new directory, or s3://...")
+@click.option("url", "--to", type=BackupAddress(), help="Write a one-off backup to this directory or bucket.")
 @server_option
 @click.pass_context
 def backup(context: click.Context, url: str | None, server: Address) -> None:
@@ -75,10 +75,13 @@ async def _copy(server: Address, url: str) -> None:
 
 @backup.command()
 @server_option
-@from_option(required=False, envvar=None, help="Look at the backup itself, instead of asking its broker.")
+@click.option("url", "--from", type=BackupAddress(), help="Look at the backup itself, instead of asking its broker.")
 @format_option
 def status(server: Address, url: str | None, output: OutputFormat) -> None:
-    """Show whether a broker's continuous backup works, and how far behind it is. Exits with 1 if it does not work."""
+    """Show whether the backup works and how far behind it is.
+
+    Exits with 1 if it does not work.
+    """
     if url is not None:
         _show_stored(url, output)
         return
@@ -128,10 +131,13 @@ def _print_facts(*facts: tuple[str, str]) -> None:
 
 
 @backup.command()
-@from_option()
+@from_option
 @until_option
 def verify(url: str, until_ms: int | None) -> None:
-    """Read a whole backup, verify all checksums, and check that nothing is missing for a restore. Changes nothing."""
+    """Check a whole backup for damage.
+
+    Downloads all of it, verifies the checksums, and checks that nothing is missing for a restore. Changes nothing.
+    """
     outcome = asyncio.run(_verify(url, until_ms))
     click.echo(f"checked {url}: {describe(outcome.point, outcome.logs)}", err=True)
     exit_if_damaged(outcome, "if the broker still has its data, give --backup a new path")

@@ -19,7 +19,7 @@ from logmq.storage.local.files import Directory
 
 
 @click.command()
-@from_option()
+@from_option
 @click.option(
     "--data-dir",
     type=PATH,

@@ -143,7 +143,7 @@ def _adopt_orphans(adopt: bool) -> None:
 def _import_all() -> None:
     hide_hypothesis()
     for module in walk_packages(logmq.__path__, "logmq."):
-        if not module.name.endswith(("__main__", "pytest_plugin")):
+        if not module.name.endswith(("__main__", "pytest_plugin")) and not module.name.startswith("logmq.celery."):
             import_module(module.name)
     for name in _LOADED_LATE:
         import_module(name)

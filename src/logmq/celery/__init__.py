@@ -1,0 +1,25 @@
+"""Celery on LogMQ: a kombu transport and a result backend, built on `logmq.Client`. docs/celery.md is the manual.
+
+    app = Celery("tasks", broker="logmq://127.0.0.1:8080", backend="logmq://127.0.0.1:8080")
+
+Importing this package teaches kombu the two URL schemes. An entry point does that as soon as Celery is loaded, so this
+module must stay light. docs/adr/0017-celery.md has the reasons for the design.
+
+    transport.py, channel.py   kombu's interface
+    durable.py                 queues of tasks; consuming.py takes their jobs, up to the prefetch count
+    temporary.py               queues that belong to one process: control commands, replies and events
+    publishing.py              routes messages to topics; bindings.py is the table that it uses
+    revocations.py             remembers revoked tasks until they are due
+    messages.py                kombu's messages as records
+    backend.py                 results; waiting.py waits for them, and chords.py counts the parts of chords
+    following.py               a thread that reads a topic through outages
+    namespace.py               the URL, the client and the names of topics
+    errors.py                  LogMQ's errors as kombu's
+"""
+
+from kombu.transport import TRANSPORT_ALIASES
+
+TRANSPORT_ALIASES.update(dict.fromkeys(["logmq", "logmqs"], "logmq.celery.transport:Transport"))
+
+KOMBU_PLUGIN = (None, None, "application/x-logmq")
+"""kombu has entry points only for serializers. This one has no encoder and no decoder, so it is never used."""

@@ -1,0 +1,264 @@
+"""The result backend: results by key in a compacted topic, whose index makes a lookup independent of their number."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+from queue import Empty
+from typing import Any
+
+from celery import states
+from celery.backends.base import KeyValueStoreBackend
+from celery.canvas import maybe_signature
+from celery.exceptions import ChordError, TimeoutError
+from celery.result import GroupResult, allow_join_result
+from kombu.utils.encoding import ensure_bytes
+
+import logmq
+from logmq.celery.chords import Chord
+from logmq.celery.errors import ConnectionFailed, kombu_error, translating_errors
+from logmq.celery.namespace import Namespace, Url, end_offsets
+from logmq.celery.waiting import Arrivals, ResultWatcher
+from logmq.config.quantities import parse_duration
+
+_log = logging.getLogger(__name__)
+
+_EXPIRES = "expires"
+"""The header with the time at which a result expires, in milliseconds since 1970."""
+_CHORD_PARTITION_COUNT = 4
+_CHORD_LIFETIME_S = 7 * 86_400
+"""How long a chord may take at least; longer if results are kept longer."""
+
+Meta = dict[str, Any]
+
+
+class _Retentions(dict[str, float]):
+    """For each topic, the seconds for which it is known to keep its records."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+
+    def topic(self, kind: str, lifetime_s: float) -> logmq.Topic[bytes]:
+        """A topic that exists and keeps its records for that long. Its retention is never shortened."""
+        topic = self._namespace.topic(kind)
+        if self.get(kind, 0) < lifetime_s:
+            wanted = "none" if lifetime_s == math.inf else f"{math.ceil(lifetime_s)}s"
+            retention = str(self.describe(kind, wanted).settings["retention.ms"])
+            if retention != "none" and parse_duration(retention) < lifetime_s * 1000:
+                self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
+            self[kind] = lifetime_s
+        return topic
+
+    def describe(self, kind: str, retention: str = "1h") -> logmq.TopicInfo:
+        """Describe a topic, after creating it if it is missing."""
+        topic = self._namespace.topic(kind)
+        if kind == "chord-parts":
+            return self._namespace.ensure_topic(topic, {"retention.ms": retention}, _CHORD_PARTITION_COUNT)
+        return self._namespace.ensure_topic(topic, {"retention.ms": retention, "cleanup.policy": "compact,delete"})
+
+
+class Backend(KeyValueStoreBackend):
+    """Celery's result backend for `logmq://` and `logmqs://` URLs."""
+
+    supports_autoexpire = True
+    supports_native_join = True
+
+    def __init__(self, app: Any, url: str | None = None, **kwargs: Any) -> None:
+        super().__init__(app=app, url=url, **kwargs)
+        self._url = Url.parse(url or "logmq://")
+        self._options = app.conf.result_backend_transport_options or {}
+
+    @property
+    def _namespace(self) -> Namespace:
+        return Namespace.of(self._url, self._options)
+
+    @property
+    def _lifetime_s(self) -> float:
+        return float(self.expires or math.inf)
+
+    def as_uri(self, include_password: bool = False) -> str:
+        """The URL, as the worker's banner shows it."""
+        return str(self._url) if include_password else self._url.masked()
+
+    def exception_safe_to_retry(self, exc: Exception) -> bool:
+        """Whether `result_backend_always_retry` applies."""
+        return isinstance(exc, ConnectionFailed)
+
+    def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
+        return super().__reduce__(args, {**(kwargs or {}), "url": self.url, "expires": self.expires})
+
+    # -- storing -----------------------------------------------------------------------------------------------------
+
+    def get(self, key: bytes) -> bytes | None:
+        """The value of a key, unless it has expired."""
+        record = self._look_up(key)
+        return None if record is None else record.value
+
+    def mget(self, keys: Iterable[bytes]) -> list[bytes | None]:
+        """The values of some keys."""
+        return [self.get(key) for key in keys]
+
+    @translating_errors
+    def set(self, key: bytes, value: bytes | str | None) -> None:
+        """Store a value durably, for `result_expires`."""
+        lifetime_s = self._lifetime_s
+        topic = self._namespace.shared(_Retentions).topic("results", lifetime_s)
+        headers = None if lifetime_s == math.inf else {_EXPIRES: str(round((time.time() + lifetime_s) * 1000))}
+        topic.send(value if value is None else ensure_bytes(value), key=key, headers=headers)
+
+    def delete(self, key: bytes) -> None:
+        """Remove a key."""
+        self.set(key, None)
+
+    def _store_result(
+        self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **kwargs: Any
+    ) -> Any:
+        """Celery looks up the result first, so as not to overwrite a success. A success can skip that request."""
+        if state != states.SUCCESS:
+            return super()._store_result(task_id, result, state, traceback, request, **kwargs)
+        meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
+        self.set(self.get_key_for_task(task_id), self.encode({**meta, "task_id": task_id}))
+        return result
+
+    @translating_errors
+    def _look_up(self, key: bytes) -> logmq.Record[bytes] | None:
+        try:
+            record = self._namespace.topic("results").get(key)
+        except logmq.UnknownTopic:
+            return None
+        if record is None or float(record.headers.get(_EXPIRES) or math.inf) <= time.time() * 1000:
+            return None
+        return record
+
+    # -- waiting -----------------------------------------------------------------------------------------------------
+
+    def wait_for_pending(
+        self, result: Any, callback: Callable[..., None] | None = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        """Wait for one task, on behalf of `AsyncResult.get`."""
+        self._ensure_not_eager()
+        for _, meta in self.get_many([result.id], **options):
+            if meta["status"] in states.PROPAGATE_STATES and (on_interval := options.get("on_interval")) is not None:
+                on_interval()  # raises the error of a parent that caused this one, as a later `get` would
+            result._maybe_set_cache(meta)
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = 0.5,
+        on_message: Callable[[Meta], None] | None = None,
+        on_interval: Callable[[], None] | None = None,
+        **_: Any,
+    ) -> Iterator[tuple[str, Meta]]:
+        """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
+        deadline_s = math.inf if timeout is None else time.monotonic() + timeout
+        pending = {self.get_key_for_task(id): id for id in task_ids}
+        keys, offsets = list(pending), dict[bytes, int]()
+        with self._namespace.shared(ResultWatcher).watch(keys, self._end_offsets) as arrivals:
+            for record in self._records(pending, arrivals, deadline_s, interval or 0.5, on_interval):
+                key = record.raw_key or b""
+                if key not in pending or record.value is None or record.offset <= offsets.get(key, -1):
+                    continue
+                offsets[key] = record.offset
+                meta = self.decode_result(record.value)
+                if on_message is not None:
+                    on_message(meta)
+                if meta["status"] in states.READY_STATES:
+                    self._cache[pending[key]] = meta
+                    yield pending.pop(key), meta
+
+    def _records(
+        self,
+        pending: Collection[bytes],
+        arrivals: Arrivals,
+        deadline_s: float,
+        interval_s: float,
+        on_interval: Callable[[], None] | None,
+    ) -> Iterator[logmq.Record[bytes]]:
+        """The stored records of the `pending` keys and their new ones, until the caller has removed all keys."""
+        unread, interval_end_s = list(pending)[::-1], time.monotonic() + interval_s
+        while pending:
+            wait_s = 0.0 if unread else min(deadline_s, interval_end_s) - time.monotonic()
+            with suppress(Empty):
+                arrival = arrivals.get(timeout=max(0.0, wait_s))
+                if isinstance(arrival, Exception):
+                    raise kombu_error(arrival) from arrival
+                yield arrival
+                continue
+            if unread:
+                if (key := unread.pop()) in pending and (record := self._look_up(key)) is not None:
+                    yield record
+                continue
+            began_s = time.monotonic()
+            if on_interval is not None:
+                on_interval()
+            if began_s >= deadline_s:
+                raise TimeoutError("The operation timed out.")
+            # Celery's callback looks up all parents, of which a chord may have thousands.
+            interval_end_s = time.monotonic() + max(interval_s, 10 * (time.monotonic() - began_s))
+
+    @translating_errors
+    def _end_offsets(self) -> dict[int, int]:
+        return end_offsets(self._namespace.shared(_Retentions).describe("results"))
+
+    # -- chords ------------------------------------------------------------------------------------------------------
+
+    def apply_chord(self, header_result_args: tuple[str, Any], body: Any, **_: Any) -> None:
+        """Save the header if it has nested groups, since the list of its parts would not show their structure."""
+        group_id, results = header_result_args
+        is_lazy = type(results) not in (list, tuple)  # a generator, which must not be consumed yet
+        if not is_lazy and any(isinstance(one, GroupResult) for one in results):
+            self.app.GroupResult(group_id, results).save(backend=self)
+
+    @translating_errors
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        """Store how many parts a chord has."""
+        self._chord(group_id).set_size(chord_size)
+
+    @translating_errors
+    def add_to_chord(self, chord_id: str, result: Any) -> None:
+        """Make a chord wait for one more part."""
+        self._chord(chord_id).add_part()
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
+        """Note that a part has finished, and send the chord's callback if it was the last one."""
+        if not (request.id and request.group):
+            return
+        entry = ensure_bytes(self.encode([request.id, state, self.encode_result(result, state)]))
+        chord = translating_errors(self._chord)(request.group)
+        entries = translating_errors(chord.finish_part)(request.id, request.group_index, entry)
+        if entries is None:
+            return
+        callback = maybe_signature(request.chord, app=self.app)
+        try:
+            callback.delay(self._chord_results(request.group, entries))
+        except Exception as error:
+            _log.exception("Chord %r raised: %r", request.group, error)
+            self.chord_error_from_stack(callback, error if isinstance(error, ChordError) else _chord_error(error))
+        chord.close()
+
+    def _chord(self, group_id: str) -> Chord:
+        retentions, lifetime_s = self._namespace.shared(_Retentions), max(self._lifetime_s, _CHORD_LIFETIME_S)
+        state, parts = retentions.topic("chords", lifetime_s), retentions.topic("chord-parts", lifetime_s)
+        return Chord(self.get_key_for_chord(group_id), self._namespace.log, state, parts)
+
+    def _chord_results(self, group_id: str, entries: list[bytes]) -> list[Any]:
+        if (header := GroupResult.restore(group_id, backend=self, app=self.app)) is not None:
+            with allow_join_result():
+                return list(header.join_native(timeout=self.app.conf.result_chord_join_timeout, propagate=True))
+        values = []
+        for task_id, state, value in map(self.decode, entries):
+            if state in states.PROPAGATE_STATES:
+                cause = self.exception_to_python(value)
+                raise ChordError(f"Dependency {task_id} raised {cause!r}") from cause
+            values.append(value)
+        return values
+
+
+def _chord_error(cause: Exception) -> ChordError:
+    return ChordError(f"Join error: {cause!r}")

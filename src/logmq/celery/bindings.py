@@ -1,0 +1,83 @@
+"""Which queues are bound to which exchanges: a compacted topic, of which each process keeps a copy.
+
+A row's key is `[exchange, routing key, queue]` in JSON, and its value is the type of the exchange. Temporary queues are
+not listed, so they leave nothing behind. Instead, an exchange that has ever had one gets a single row without a queue.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import re
+from typing import NamedTuple
+
+from logmq.celery.namespace import Namespace, end_offsets
+
+TEMPORARY = ""
+"""In place of a queue's name: all temporary queues of the exchange."""
+EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
+_SETTINGS = {"cleanup.policy": "compact", "segment.bytes": "1MiB"}
+
+
+class Binding(NamedTuple):
+    """Sends the messages of an exchange to a queue, if they match the routing key."""
+
+    exchange: str
+    routing_key: str
+    queue: str
+
+
+def matches(exchange_type: str, pattern: str, routing_key: str) -> bool:
+    """Whether a binding with the routing key `pattern` gets a message."""
+    if exchange_type == "topic":
+        return _compiled(pattern).fullmatch(f".{routing_key}") is not None
+    return exchange_type == "fanout" or pattern == routing_key
+
+
+@functools.lru_cache(maxsize=1024)
+def _compiled(pattern: str) -> re.Pattern[str]:
+    """As in AMQP, `*` stands for one word and `#` for any number of words."""
+    wildcards = {"*": r"\.[^.]*", "#": r"(?:\.[^.]*)*"}
+    return re.compile("".join([wildcards.get(word) or re.escape(f".{word}") for word in pattern.split(".")]))
+
+
+class Bindings:
+    """The table. Each call first reads what other processes have changed."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self.exchange_types: dict[str, str] = {}
+        """The exchanges that this process has declared."""
+        self._namespace = namespace
+        self._topic = namespace.topic("bindings")
+        self._copy: tuple[dict[int, int], dict[Binding, str]] = ({}, {})
+        """The end offsets of the topic when it was last read, and its rows."""
+
+    def add(self, binding: Binding, exchange_type: str) -> None:
+        """Store a binding, unless it exists."""
+        if self.rows().get(binding) != exchange_type:
+            self._topic.send(exchange_type.encode(), key=json.dumps(binding))
+
+    def remove(self, *, exchange: str | None = None, routing_key: str | None = None, queue: str | None = None) -> None:
+        """Remove all bindings that have the given fields."""
+        for binding in self.rows():
+            if all(wanted in (None, one) for wanted, one in zip((exchange, routing_key, queue), binding, strict=True)):
+                self._topic.send(None, key=json.dumps(binding))
+
+    def rows(self) -> dict[Binding, str]:
+        """All bindings, each with the type of its exchange."""
+        ends = end_offsets(self._namespace.ensure_topic(self._topic, _SETTINGS))
+        known_ends, rows = self._copy
+        if ends != known_ends:
+            latest = {record.key or "": record.value for record in self._topic.read()}
+            rows = {Binding(*json.loads(key)): value.decode() for key, value in latest.items() if value is not None}
+            self._copy = ends, rows
+        return rows
+
+
+def queues_for(rows: dict[Binding, str], exchange: str, routing_key: str) -> set[str]:
+    """The queues that get a message. It has `TEMPORARY` if there may be temporary ones, which filter for themselves."""
+    return {
+        one.queue
+        for one, exchange_type in rows.items()
+        if one.exchange == exchange and (one.queue == TEMPORARY or matches(exchange_type, one.routing_key, routing_key))
+    }

@@ -1,0 +1,161 @@
+"""Takes the jobs of a channel's durable queues on a thread, so that Celery never waits for the broker.
+
+An outage is not reported to Celery, which would drop its prefetched tasks and could no longer acknowledge the running
+ones. Locks outlive a restart of the broker, so the thread just tries again.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import kombu
+
+import logmq
+from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
+from logmq.celery.following import start_thread
+from logmq.celery.messages import incoming
+from logmq.celery.namespace import Namespace
+from logmq.celery.revocations import was_revoked
+
+_READY_MAX = 1000
+"""Jobs that are taken ahead of their delivery, whatever the prefetch count."""
+
+
+class Taken(NamedTuple):
+    """A job, and its message."""
+
+    job: logmq.Job[bytes]
+    message: kombu.Message
+    is_revoked: bool
+
+
+class JobTaker:
+    """Holds up to the prefetch count of jobs. The client renews their locks until they are acknowledged."""
+
+    def __init__(self, namespace: Namespace, options: Mapping[str, Any], wake: Callable[[], None]) -> None:
+        self._namespace = namespace
+        self._worker = namespace.log.worker(namespace.name, lock_time=options.get("lock_time"))
+        self._wake = wake
+        self._changed = threading.Condition()
+        self._topics: list[str] = []
+        self._limit = 0
+        self._held_count = 0
+        self._ready: deque[Taken] = deque()
+        self._failure: Exception | None = None
+        self._is_running = False
+
+    def set_limit(self, count: int) -> None:
+        """Set the prefetch count; 0 is no limit."""
+        with self._changed:
+            self._limit = count
+            self._changed.notify()
+
+    def set_topics(self, topics: list[str]) -> None:
+        """Take from these topics from now on, and give back the undelivered jobs of others."""
+        with self._changed:
+            self._topics = topics
+            ready, self._ready = self._ready, deque()
+            self._add(list(ready))
+            self._changed.notify()
+            if topics and not self._is_running:
+                self._is_running = True
+                start_thread(self._run, "tasks")
+                return
+        with suppress(logmq.ClientClosed):
+            self._worker.interrupt()
+
+    def pop(self) -> Taken | None:
+        """The next job to deliver. Raises: ConnectionFailed, if the broker has refused to hand out more."""
+        with self._changed:
+            if self._ready:
+                if len(self._ready) >= _READY_MAX:
+                    self._changed.notify()
+                return self._ready.popleft()
+        if self._failure is not None:
+            raise ConnectionFailed(str(self._failure)) from self._failure
+        return None
+
+    def take_one(self, topic: str) -> Taken | None:
+        """Take a job that is ready now, regardless of the prefetch count."""
+        for job in self._worker.take(1, timeout=0, topics=[topic]):
+            with self._changed:
+                self._held_count += 1
+            return self._taken(job)
+        return None
+
+    def done(self, job: logmq.Job[bytes]) -> None:
+        """Acknowledge a job in the background."""
+        job.done(wait=False)
+        self._let_go()
+
+    def reject(self, job: logmq.Job[bytes], *, requeue: bool) -> None:
+        """Have a job delivered again, or make it a dead letter."""
+        if requeue:
+            job.retry(reason="requeued by Celery", wait=False)
+        else:
+            job.reject("rejected by Celery; see the worker's log", wait=False)
+        self._let_go()
+
+    def close(self) -> None:
+        """Send the last acknowledgements, and give back all other jobs. If that fails, their locks expire."""
+        self.set_topics([])
+        with suppress(logmq.LogMQError):
+            self._worker.close()
+
+    def _let_go(self) -> None:
+        with self._changed:
+            self._held_count -= 1
+            self._changed.notify()
+
+    def _room(self) -> int:
+        room = _READY_MAX - len(self._ready)
+        return min(room, self._limit - self._held_count) if self._limit else room
+
+    def _run(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: not self._topics or self._room() > 0)
+                count, topics = self._room(), self._topics
+                if not topics:
+                    self._is_running = False
+                    return
+            try:
+                self._take(count, topics)
+            except logmq.TimedOut:  # the client has logged the outage
+                time.sleep(RETRY_PAUSE_S)
+            except Exception as error:
+                self._failure = error
+                self._wake()
+                return
+
+    def _take(self, count: int, topics: list[str]) -> None:
+        jobs = self._worker.take(count, topics=topics)
+        try:
+            taken = [self._taken(job) for job in jobs]
+        except logmq.LogMQError:
+            for job in jobs:
+                job.release(wait=False)
+            raise
+        with self._changed:
+            self._held_count += len(taken)
+            self._add(taken)
+        if taken:
+            self._wake()
+
+    def _taken(self, job: logmq.Job[bytes]) -> Taken:
+        message = incoming(job.value, job.headers, redelivered=job.attempt > 1)
+        return Taken(job, message, was_revoked(self._namespace, message))
+
+    def _add(self, taken: list[Taken]) -> None:
+        for one in taken:
+            if one.job.topic in self._topics:
+                self._ready.append(one)
+            else:
+                self._held_count -= 1
+                with suppress(logmq.ClientClosed):
+                    one.job.release(wait=False)

@@ -1,0 +1,77 @@
+"""Durable queues: each is a topic, on which the namespace's group has a work queue."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import logmq
+from logmq.celery.namespace import Namespace
+
+_TOPIC_SETTINGS = {"retention.ms": "1d"}
+"""This removes finished tasks only: retention waits for the queue."""
+_ATTEMPTS = 10_000
+"""The highest limit there is. Celery counts retries itself, and expects a broker to deliver a task again at once."""
+
+
+def _missing() -> suppress:
+    return suppress(logmq.UnknownQueue, logmq.UnknownTopic)
+
+
+class DurableQueues:
+    """Creates, counts and deletes them."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+        self._declared: set[str] = set()
+
+    def __contains__(self, name: str) -> bool:
+        """Whether this process has declared the queue."""
+        return name in self._declared
+
+    def exists(self, name: str) -> bool:
+        """Whether the broker has the queue."""
+        return self._info(name) is not None
+
+    def declare(self, name: str) -> tuple[int, int]:
+        """Create the queue if it is missing. Returns the numbers of its ready jobs and of its workers."""
+        if (info := self._info(name)) is None:
+            self._configure_new_group(name)
+            self._namespace.ensure_topic(self._namespace.topic("queue", name), _TOPIC_SETTINGS)
+            self._queue(name).create()
+        self._declared.add(name)
+        return (0, 0) if info is None else (info.ready, len(info.workers))
+
+    def ensure(self, name: str) -> logmq.Topic[bytes]:
+        """The topic of a queue, which is declared unless this process has done that."""
+        if name not in self._declared:
+            self.declare(name)
+        return self._namespace.topic("queue", name)
+
+    def purge(self, name: str) -> int:
+        """Cancel the jobs that wait for a worker or for their due time. Returns their number."""
+        with _missing():
+            return self._queue(name).cancel_all("ready", "delayed")
+        return 0
+
+    def delete(self, name: str, if_unused: bool, if_empty: bool) -> bool:
+        """Delete the queue and its topic. Returns False if it does not meet the conditions."""
+        info = self._info(name)
+        if info and ((if_unused and info.workers) or (if_empty and (info.ready or info.delayed or info.running))):
+            return False
+        self._declared.discard(name)
+        with _missing():
+            self._namespace.log.delete_topic(self._namespace.topic("queue", name).name)
+        return True
+
+    def _queue(self, name: str) -> logmq.Queue[bytes]:
+        return self._namespace.log.queue(self._namespace.name, self._namespace.topic("queue", name).name)
+
+    def _info(self, name: str) -> logmq.QueueInfo | None:
+        with _missing():
+            return self._queue(name).info()
+        return None
+
+    def _configure_new_group(self, name: str) -> None:
+        """Once the group has a queue, its settings are the operator's."""
+        if all(one.group != self._namespace.name for one in self._namespace.log.queues()):
+            self._queue(name).configure(max_attempts=_ATTEMPTS, backoff=0)

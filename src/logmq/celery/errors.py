@@ -1,0 +1,53 @@
+"""LogMQ's errors as those that kombu and Celery expect."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable
+from typing import ParamSpec, TypeVar
+
+from celery import current_task
+from kombu.exceptions import OperationalError
+
+import logmq
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+RETRY_PAUSE_S = 1.0
+_TASK_PATIENCE_S = 3600.0
+"""How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
+
+
+class ConnectionFailed(OperationalError):
+    """The broker cannot be reached or refuses the login. Celery reconnects according to its retry settings."""
+
+
+def kombu_error(error: Exception) -> OperationalError:
+    """The error for Celery. A request that cannot work, such as a task that is too large, is not retried."""
+    is_login = isinstance(error, logmq.AuthenticationFailed | logmq.NotAuthenticated)
+    if isinstance(error, logmq.RequestError) and not is_login:
+        return OperationalError(str(error))
+    return ConnectionFailed(str(error))
+
+
+def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
+    """Make `function` raise kombu's errors. Inside a task, call it again until an outage is over."""
+
+    @functools.wraps(function)
+    def translated(*args: P.args, **kwargs: P.kwargs) -> T:
+        deadline_s = time.monotonic() + _TASK_PATIENCE_S
+        while True:
+            try:
+                return function(*args, **kwargs)
+            except logmq.LogMQError as error:
+                if not (isinstance(error, logmq.TimedOut) and _is_in_worker() and time.monotonic() < deadline_s):
+                    raise kombu_error(error) from error
+            time.sleep(RETRY_PAUSE_S)
+
+    return translated
+
+
+def _is_in_worker() -> bool:
+    return bool(current_task) and not (current_task.request.called_directly or current_task.request.is_eager)

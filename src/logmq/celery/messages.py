@@ -1,0 +1,73 @@
+"""kombu's messages as records. The value is the body as Celery serialized it, so the console can show it.
+
+The header `celery` has the rest as a JSON object: content type and encoding, headers, and properties.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+import kombu
+from kombu.utils import json
+
+_ENVELOPE = "celery"
+_TRANSIENT = 1
+
+
+class Outgoing:
+    """A message on its way to the broker."""
+
+    def __init__(self, body: bytes | str, envelope: dict[str, Any]) -> None:
+        encoding = envelope["content_encoding"]
+        self.body = body.encode(encoding or "utf-8") if isinstance(body, str) else body
+        self.envelope = envelope
+
+    @property
+    def is_task(self) -> bool:
+        """Whether it is a Celery task, rather than a command, an event or a result."""
+        return "task" in self.envelope["headers"]
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether its sender accepts that it may be lost, as with events."""
+        return self.envelope["properties"].get("delivery_mode") == _TRANSIENT and not self.is_task
+
+    def record_headers(self, exchange: str, routing_key: str) -> dict[str, str]:
+        """The headers of its record."""
+        delivery_info = {"exchange": exchange, "routing_key": routing_key}
+        return {_ENVELOPE: json.dumps({**self.envelope, "delivery_info": delivery_info})}
+
+    @property
+    def due(self) -> datetime | None:
+        """The ETA of a task, if it is in the future. One that is malformed is left to the worker."""
+        eta = self.envelope["headers"].get("eta")
+        if not (self.is_task and isinstance(eta, str)):
+            return None
+        try:
+            due = datetime.fromisoformat(eta)
+        except ValueError:
+            return None
+        return due if due.tzinfo is not None and due > datetime.now(UTC) else None
+
+
+def incoming(body: bytes | None, headers: Mapping[str, str | None], *, redelivered: bool) -> kombu.Message:
+    """The message in a record, without a channel yet.
+
+    A record that kombu did not write becomes a message without headers, which Celery logs and rejects.
+    """
+    try:
+        envelope = json.loads(headers.get(_ENVELOPE) or "")
+        properties = dict(envelope["properties"])
+        delivery_info = {**envelope["delivery_info"], "redelivered": redelivered}
+        return kombu.Message(
+            body or b"",
+            content_type=envelope["content_type"],
+            content_encoding=envelope["content_encoding"],
+            headers=dict(envelope["headers"]),
+            properties=properties,
+            delivery_info=delivery_info,
+        )
+    except (ValueError, TypeError, KeyError):
+        return kombu.Message(body or b"", content_type="application/data", content_encoding="binary")

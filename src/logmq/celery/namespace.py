@@ -1,0 +1,129 @@
+"""What a URL stands for: a broker, and the prefix of all topics that Celery uses there.
+
+logmq://alice:secret@broker:8080/shop
+
+shop.queue.<queue>         the tasks of a queue, which the group `shop` works on
+shop.exchange.<exchange>   messages for temporary queues; `shop.exchange` is that of the default exchange
+shop.bindings              which queues are bound to which exchanges
+shop.revoked               the ids of revoked tasks
+shop.results               results by task id
+shop.chords                the progress of chords
+shop.chord-parts           their finished parts
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import threading
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+import logmq
+
+T = TypeVar("T")
+
+TIMEOUT_S = 30.0
+_URL = re.compile(r"(logmqs?)://(?:([^/?@:]*)(?::([^/?]*))?@)?([^/?@]*)(/[^?@]*)?(\?.*)?", re.DOTALL)
+_NAME = re.compile(r"[A-Za-z0-9_-]{1,40}")
+_NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
+_PART_SIZE_MAX = 120
+"""Leaves room for the prefix, and for the group in the name of the dead-letter topic."""
+
+
+class Url(NamedTuple):
+    """The parts of a URL, still percent-encoded."""
+
+    scheme: str
+    user: str
+    password: str
+    hosts: str
+    path: str
+    query: str
+
+    @classmethod
+    def parse(cls, text: str) -> Url:
+        """Raises: ValueError, whose message never has the password."""
+        if (match := _URL.fullmatch(text)) is None:
+            raise ValueError(
+                "invalid LogMQ URL: expected logmq://[user:password@]host:port[/namespace], with any special"
+                " characters of the password percent-encoded"
+            )
+        url = cls(*match.groups(""))
+        if not _NAME.fullmatch(url.namespace):
+            raise ValueError(f"invalid namespace {url.namespace!r} in the URL: use 1 to 40 letters, digits, - and _")
+        return url
+
+    @property
+    def namespace(self) -> str:
+        """The prefix of the topics, and the name of the group."""
+        return self.path.strip("/") or "celery"
+
+    def masked(self, mask: str = "**") -> str:
+        """The URL for logs."""
+        return str(self._replace(password=self.password and mask))
+
+    def client(self, timeout_s: float) -> logmq.Client:
+        """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
+        server = str(self._replace(path=""))
+        return logmq.Client(None if server == "logmq://" else server, timeout=timeout_s)
+
+    def __str__(self) -> str:
+        login = f"{self.user}:{self.password}@" if self.password else self.user and f"{self.user}@"
+        return f"{self.scheme}://{login}{self.hosts}{self.path}{self.query}"
+
+
+class Namespace:
+    """One client and its state, shared by all of a process's connections and backends with the same URL."""
+
+    def __init__(self, url: Url, timeout_s: float) -> None:
+        self.name = url.namespace
+        self.log = url.client(timeout_s)
+        self._topics: dict[str, logmq.Topic[bytes]] = {}
+        self._parts: dict[Callable[[Namespace], Any], Any] = {}
+        self._lock = threading.RLock()
+
+    @staticmethod
+    def of(url: Url, options: Mapping[str, Any]) -> Namespace:
+        """The namespace of this process. Do not keep it in objects that may be inherited through a fork."""
+        key = (url, options.get("timeout", TIMEOUT_S))
+        return _NAMESPACES.get(key) or _NAMESPACES.setdefault(key, Namespace(*key))
+
+    def shared(self, kind: Callable[[Namespace], T]) -> T:
+        """The only instance of `kind` for this namespace."""
+        if kind not in self._parts:
+            with self._lock:
+                if kind not in self._parts:
+                    self._parts[kind] = kind(self)
+        part: T = self._parts[kind]
+        return part
+
+    def topic(self, kind: str, name: str = "") -> logmq.Topic[bytes]:
+        """The topic `<namespace>.<kind>.<name>`. A name that is not valid there is made so, and gets a hash."""
+        full = f"{self.name}.{kind}.{name}" if name else f"{self.name}.{kind}"
+        if (topic := self._topics.get(full)) is None:
+            valid = _NOT_IN_TOPICS.sub("_", name)[:_PART_SIZE_MAX]
+            digest = "" if valid == name else "-" + hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:16]
+            topic = self._topics[full] = self.log.topic(f"{full.removesuffix(name)}{valid}{digest}")
+        return topic
+
+    def ensure_topic(
+        self, topic: logmq.Topic[bytes], settings: Mapping[str, str | int], partitions: int | None = 1
+    ) -> logmq.TopicInfo:
+        """Describe a topic, after creating it if it is missing. An existing one keeps its settings."""
+        try:
+            return self.log.describe_topic(topic.name)
+        except logmq.UnknownTopic:
+            self.log.create_topic(topic.name, partitions, settings, exist_ok=True)
+            return self.log.describe_topic(topic.name)
+
+
+def end_offsets(topic: logmq.TopicInfo) -> dict[int, int]:
+    """Where the next record of each partition will be."""
+    return {one.partition: one.end_offset for one in topic.partitions}
+
+
+_NAMESPACES: dict[tuple[Url, float], Namespace] = {}
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_NAMESPACES.clear)  # a child has none of their threads

@@ -1,0 +1,116 @@
+"""Routes messages to topics, as an AMQP broker would route them to queues."""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import threading
+from collections import deque
+from contextlib import ExitStack
+
+import logmq
+from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
+from logmq.celery.durable import DurableQueues
+from logmq.celery.following import start_thread
+from logmq.celery.messages import Outgoing
+from logmq.celery.namespace import Namespace
+from logmq.celery.revocations import store_revocation
+from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
+
+_log = logging.getLogger(__name__)
+
+_TRANSIENT_MAX = 10_000
+"""Transient messages that may wait to be sent. Beyond that the oldest are dropped."""
+_FLUSH_WAIT_S = 2.0
+
+_Route = tuple[logmq.Topic[bytes], str | None]
+"""A topic, and the key of the record. Only temporary queues need the routing key there."""
+
+
+class Publisher:
+    """Sends the messages of one process."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+        self._durable = namespace.shared(DurableQueues)
+        self._transient: deque[tuple[bytes, dict[str, str], str, str]] = deque(maxlen=_TRANSIENT_MAX)
+        self._changed = threading.Condition()
+        self._is_sending = False
+        self._thread: threading.Thread | None = None
+        self._has_default_topic = False
+
+    def publish(self, message: Outgoing, exchange: str, routing_key: str) -> None:
+        """Send a message, and return once it is durable.
+
+        A transient message for an exchange is sent in the background instead, so that events cost a worker no time.
+        """
+        headers = message.record_headers(exchange, routing_key)
+        if exchange and message.is_transient:
+            self._send_later(message.body, headers, exchange, routing_key)
+            return
+        if exchange.endswith(".pidbox"):
+            store_revocation(self._namespace, message)
+        if exchange:
+            routes = self._routes(self._namespace.shared(Bindings).rows(), exchange, routing_key)
+        else:
+            routes = [self._route_by_name(routing_key)]
+        if not routes and message.is_task:
+            _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
+        for topic, key in routes:
+            topic.send(message.body, key=key, headers=headers, due=message.due)
+
+    def flush(self) -> None:
+        """Wait a moment for the transient messages to be sent."""
+        with self._changed:
+            self._changed.wait_for(lambda: not (self._transient or self._is_sending), _FLUSH_WAIT_S)
+
+    def _routes(self, rows: dict[Binding, str], exchange: str, routing_key: str) -> list[_Route]:
+        return [
+            (self._namespace.topic("exchange", exchange), routing_key)
+            if queue == TEMPORARY
+            else (self._durable.ensure(queue), None)
+            for queue in queues_for(rows, exchange, routing_key)
+        ]
+
+    def _route_by_name(self, queue: str) -> _Route:
+        """The default exchange. A queue that nobody has declared is created, unless its name is a temporary one's."""
+        may_be_temporary = queue not in self._durable and is_temporary(queue, exclusive=False, auto_delete=True)
+        if queue in self._namespace.shared(TemporaryQueues) or (may_be_temporary and not self._durable.exists(queue)):
+            if not self._has_default_topic:
+                ensure_exchange_topic(self._namespace, "")
+                self._has_default_topic = True
+            return self._namespace.topic("exchange"), queue
+        return self._durable.ensure(queue), None
+
+    def _send_later(self, body: bytes, headers: dict[str, str], exchange: str, routing_key: str) -> None:
+        with self._changed:
+            self._transient.append((body, headers, exchange, routing_key))
+            self._changed.notify_all()
+            if self._thread is None:
+                self._thread = start_thread(self._keep_sending, "events")
+                atexit.register(self.flush)
+
+    def _keep_sending(self) -> None:
+        while True:
+            with self._changed:
+                self._is_sending = False
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: self._transient)
+                self._is_sending, messages = True, list(self._transient)
+                self._transient.clear()
+            try:
+                self._send_all(messages)
+            except logmq.ClientClosed:
+                pass  # the program is exiting
+            except Exception as error:
+                _log.warning("up to %d events or other transient messages were lost: %s", len(messages), error)
+
+    def _send_all(self, messages: list[tuple[bytes, dict[str, str], str, str]]) -> None:
+        rows = self._namespace.shared(Bindings).rows()
+        buffers: dict[str, logmq.Buffer[bytes]] = {}
+        with ExitStack() as stack:
+            for body, headers, exchange, routing_key in messages:
+                for topic, key in self._routes(rows, exchange, routing_key):
+                    if topic.name not in buffers:
+                        buffers[topic.name] = stack.enter_context(topic.buffered())
+                    buffers[topic.name].send(body, key=key, headers=headers)

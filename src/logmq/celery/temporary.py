@@ -1,0 +1,168 @@
+"""Queues that belong to one process, such as those for control commands, their replies, and events.
+
+The broker knows nothing of them, so a process that dies leaves nothing behind. All messages for the temporary queues of
+an exchange go to one topic. A queue is an offset in that topic, and skips the messages that its bindings do not match.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import deque
+from collections.abc import Callable
+
+import logmq
+from logmq.celery.bindings import matches
+from logmq.celery.following import Follower
+from logmq.celery.namespace import Namespace, end_offsets
+
+_OF_ONE_PROCESS = re.compile(r"@|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_READY_MAX = 1000
+"""Messages that a queue reads ahead of its consumer."""
+
+
+def is_temporary(name: str, *, exclusive: bool, auto_delete: bool) -> bool:
+    """Whether a queue belongs to one process.
+
+    `auto_delete` alone does not tell: several workers may share such a queue, and each task must go to only one. The
+    queues that Celery declares for one process have a node name or a UUID in their names.
+    """
+    return exclusive or name.endswith(".pidbox") or (auto_delete and _OF_ONE_PROCESS.search(name) is not None)
+
+
+def ensure_exchange_topic(namespace: Namespace, exchange: str) -> logmq.TopicInfo:
+    """Describe the topic of an exchange, and create it if need be. That of the default one keeps `rpc://` results."""
+    return namespace.ensure_topic(namespace.topic("exchange", exchange), {"retention.ms": "1h" if exchange else "1d"})
+
+
+class _Source:
+    """The messages that one exchange has for one queue."""
+
+    def __init__(self, queue: TemporaryQueue, topic: logmq.Topic[bytes], offsets: dict[int, int]) -> None:
+        self.bindings: frozenset[tuple[str, str]] = frozenset()
+        """Pairs of the exchange's type and a routing key."""
+        self._queue = queue
+        self._topic = topic
+        self._offsets = offsets
+        self._follower: Follower | None = None
+
+    def follow(self) -> None:
+        if self._follower is None or self._follower.is_stopped:
+            self._follower = Follower(self._topic, dict(self._offsets), self)
+
+    def stop(self) -> None:
+        if self._follower is not None:
+            self._follower.stop()
+
+    def catch_up(self) -> None:
+        """Read until the queue has a message, or the topic has no more."""
+        try:
+            subscription = self._topic.read(start=dict(self._offsets))
+        except logmq.OffsetOutOfRange:  # retention has deleted the oldest
+            subscription = self._topic.read()
+        with subscription:
+            for records in subscription.batches():
+                self._add(records)
+                if self._queue.ready:
+                    break
+
+    def on_records(self, records: list[logmq.Record[bytes]]) -> None:
+        self._add(records)
+        self._queue.notify()
+        with self._queue.changed:
+            self._queue.changed.wait_for(lambda: len(self._queue.ready) < _READY_MAX or not self._queue.consumers)
+
+    def on_failure(self, error: Exception) -> None:
+        self._queue.failure = error
+        self._queue.notify()
+
+    def _add(self, records: list[logmq.Record[bytes]]) -> None:
+        with self._queue.changed:
+            for record in records:
+                if record.offset >= self._offsets.get(record.partition, 0):  # both ways of reading may see it
+                    self._offsets[record.partition] = record.next_offset
+                    if any(matches(kind, pattern, record.key or "") for kind, pattern in self.bindings):
+                        self._queue.ready.append(record)
+
+
+class TemporaryQueue:
+    """A queue that gets the messages sent after it was declared. It reads them only when a consumer asks."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self.ready: deque[logmq.Record[bytes]] = deque()
+        self.changed = threading.Condition()
+        self.failure: Exception | None = None
+        self.consumers: list[Callable[[], None]] = []
+        """For each consumer, the function that wakes it."""
+        self._namespace = namespace
+        self._sources: dict[str, _Source] = {}
+
+    def bind(self, exchange: str, exchange_type: str, routing_key: str) -> None:
+        """Get the matching messages of an exchange from now on."""
+        if exchange not in self._sources:
+            offsets = end_offsets(ensure_exchange_topic(self._namespace, exchange))
+            self._sources.setdefault(exchange, _Source(self, self._namespace.topic("exchange", exchange), offsets))
+        self._sources[exchange].bindings |= {(exchange_type, routing_key)}
+        if self.consumers:
+            self._sources[exchange].follow()
+
+    def unbind(self, exchange: str, exchange_type: str, routing_key: str) -> None:
+        """Undo `bind`."""
+        if exchange in self._sources:
+            self._sources[exchange].bindings -= {(exchange_type, routing_key)}
+
+    def add_consumer(self, wake: Callable[[], None]) -> None:
+        """Read in the background, and call `wake` when there are messages."""
+        self.consumers.append(wake)
+        for source in list(self._sources.values()):
+            source.follow()
+        self.notify()
+
+    def remove_consumer(self, wake: Callable[[], None]) -> None:
+        """Undo `add_consumer`."""
+        with self.changed:
+            self.consumers.remove(wake)
+            self.changed.notify_all()
+        if not self.consumers:
+            for source in list(self._sources.values()):
+                source.stop()
+
+    def notify(self) -> None:
+        """Wake the consumers if there is something for them."""
+        if self.ready or self.failure is not None:
+            for wake in list(self.consumers):
+                wake()
+
+    def pop_nowait(self) -> logmq.Record[bytes] | None:
+        """The next message that has been read."""
+        with self.changed:
+            self.changed.notify_all()
+            return self.ready.popleft() if self.ready else None
+
+    def pop(self) -> logmq.Record[bytes] | None:
+        """The next message, for which it asks the broker if need be."""
+        for source in list(self._sources.values()):
+            if not self.ready:
+                source.catch_up()
+        return self.pop_nowait()
+
+    def requeue(self, record: logmq.Record[bytes]) -> None:
+        """Make a message the next one again."""
+        self.ready.appendleft(record)
+        self.notify()
+
+
+class TemporaryQueues(dict[str, TemporaryQueue]):
+    """Those of a process by name. They are shared because Celery may declare one on one connection and use another."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+
+    def declare(self, name: str) -> TemporaryQueue:
+        """The queue of this name, which is new if there was none."""
+        if (queue := self.get(name)) is None:
+            queue = TemporaryQueue(self._namespace)
+            if not name.endswith(".pidbox") and not name.startswith(("celeryev.", "bcast.")):  # never addressed by name
+                queue.bind("", "direct", name)
+            queue = self.setdefault(name, queue)
+        return queue

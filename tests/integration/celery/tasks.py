@@ -1,0 +1,115 @@
+"""The tasks of these tests. `new_app` serves both the test and its workers, which get their settings from a variable.
+
+Tasks note in files that they have run, and wait for files, so that tests need not guess how long anything takes.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, shared_task
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+SETTINGS_VARIABLE = "CELERY_TEST_SETTINGS"
+ODD_QUEUE = "e-mail / prio:höch {1}"
+
+
+def new_app(settings: dict) -> Celery:
+    app = Celery("tests", set_as_current=False)
+    app.conf.update(settings)
+    if settings.get("with_exchanges"):
+        news = Exchange("news", type="topic")
+        app.conf.task_queues = [
+            Queue("celery"),
+            Queue(ODD_QUEUE),
+            Queue("sport", news, routing_key="sport.#"),
+            Queue("shared", auto_delete=True, durable=False),
+            Broadcast("everyone"),
+        ]
+    return app
+
+
+def note(path: str, line: object) -> None:
+    with Path(path).open("a") as file:
+        file.write(f"{line}\n")
+
+
+@shared_task(name="add")
+def add(x, y):
+    return x + y
+
+
+@shared_task(name="total")
+def total(numbers, path=None):
+    if path:
+        note(path, "total")
+    return sum(numbers)
+
+
+@shared_task(name="echo")
+def echo(value):
+    return value
+
+
+@shared_task(name="fail")
+def fail():
+    raise KeyError("on purpose")
+
+
+@shared_task(name="large")
+def large(size):
+    return "x" * size
+
+
+@shared_task(name="record", bind=True)
+def record(self, path, line=None):
+    note(path, self.request.hostname if line is None else line)
+    return self.request.delivery_info
+
+
+@shared_task(name="hold", bind=True)
+def hold(self, path, line="started"):
+    """Runs until the file `<path>.go` exists."""
+    note(path, line)
+    self.update_state(state="HOLDING")
+    while not Path(f"{path}.go").exists():
+        time.sleep(0.02)
+    return self.request.delivery_info["redelivered"]
+
+
+@shared_task(name="flaky", bind=True)
+def flaky(self):
+    if self.request.retries < 2:
+        raise self.retry(countdown=0.05)
+    return self.request.retries
+
+
+@shared_task(name="refuse", bind=True, acks_late=True)
+def refuse(self, path, times):
+    """Has itself put back so many times, and then rejects itself."""
+    note(path, "refused")
+    raise Reject("not now", requeue=len(Path(path).read_text().split()) <= times)
+
+
+@shared_task(name="crash", acks_late=True, reject_on_worker_lost=True)
+def crash(path):
+    """Kills its process the first time."""
+    if not Path(path).exists():
+        note(path, "crashed")
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "survived"
+
+
+@shared_task(name="grow", bind=True)
+def grow(self, number):
+    self.add_to_chord(add.s(number, 100))
+    return number
+
+
+app = new_app(json.loads(os.environ.get(SETTINGS_VARIABLE, "{}")))

@@ -1,0 +1,120 @@
+"""The result backend without a worker: storing, expiry, waiting, and the counting of chords."""
+
+from __future__ import annotations
+
+import pickle
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import time_machine
+from celery import chord, states
+from celery.exceptions import TimeoutError
+from kombu.exceptions import OperationalError
+from tests.integration.celery.project import Project
+
+import logmq
+from logmq.celery.chords import Chord
+
+
+def test_a_result_is_stored_looked_up_and_forgotten(url: str) -> None:
+    """An unknown task is pending, a success is never overwritten by a failure, and any id works."""
+    with Project(url) as project:
+        backend, id = project.app.backend, "odd id/with?ü"
+        assert project.app.AsyncResult(id).state == states.PENDING
+        backend.store_result(id, {"total": 3}, states.SUCCESS)
+        backend.store_result(id, KeyError("late"), states.FAILURE)
+        assert project.app.AsyncResult(id).get(timeout=0) == {"total": 3}
+        project.app.AsyncResult(id).forget()
+        assert project.app.AsyncResult(id).state == states.PENDING
+
+
+def test_results_expire(url: str, namespace: str, log: logmq.Client) -> None:
+    """A result is gone exactly when it expires, and the topic's retention grows with the longest `result_expires`."""
+    for expires, retention in [(7200, "2h"), (60, "2h"), (3 * 86_400, "3d"), (None, "none")]:
+        with Project(url, result_expires=expires) as project:
+            project.app.backend.store_result(f"task-{expires}", 1, states.SUCCESS)
+            settings = log.describe_topic(f"{namespace}.results").settings
+            assert (settings["retention.ms"], settings["cleanup.policy"]) == (retention, "compact,delete")
+    with Project(url) as project, time_machine.travel(time.time() + 3600):
+        found = [project.app.AsyncResult(f"task-{expires}").state for expires in (60, 7200, None)]
+        assert found == [states.PENDING, states.SUCCESS, states.SUCCESS]
+
+
+def test_waiting_does_not_poll(url: str) -> None:
+    """Each new state reaches a waiting caller, although its polling interval is far longer than the test may take."""
+    with Project(url) as project:
+        backend, seen = project.app.backend, []
+
+        def advance(meta: dict) -> None:
+            seen.append(meta["status"])
+            following = {"STARTED": "HALFWAY", "HALFWAY": states.SUCCESS}.get(meta["status"])
+            if following:
+                backend.store_result("other", 0, following)
+                backend.store_result("task", 7, following)
+
+        backend.store_result("task", None, states.STARTED)
+        assert project.app.AsyncResult("task").get(interval=3600, on_message=advance) == 7
+        assert seen == ["STARTED", "HALFWAY", "SUCCESS"]
+        with pytest.raises(TimeoutError):
+            project.app.AsyncResult("never").get(timeout=0.05, interval=3600)
+
+
+def test_a_result_that_is_too_large_is_refused(url: str) -> None:
+    """The error names the size and the setting."""
+    with Project(url) as project, pytest.raises(OperationalError, match=r"too large.*max\.message\.bytes"):
+        project.app.backend.store_result("task", "x" * 2_000_000, states.SUCCESS)
+
+
+def test_a_backend_can_be_pickled_and_hides_its_password() -> None:
+    """Results carry their backend when they are pickled."""
+    with Project("logmqs://ann:s%40cret@a:1,b:2/shop?ca=ca.pem") as project:
+        copy = pickle.loads(pickle.dumps(project.app.backend))
+        assert copy.as_uri() == "logmqs://ann:**@a:1,b:2/shop?ca=ca.pem"
+
+
+def test_a_chord_sends_the_tasks_of_a_generator_as_they_come(url: str) -> None:
+    """Its header is not consumed in advance, so the first tasks can run while later ones are still being produced."""
+    with Project(url) as project:
+        purged = []
+
+        def header():
+            yield from (project.task("add").s(number, 1) for number in range(5))
+            purged.append(project.app.control.purge())
+
+        chord(header(), project.task("total").s())()
+        assert purged[0] > 0
+
+
+@pytest.fixture
+def new_chord(log: logmq.Client, namespace: str):
+    log.create_topic(f"{namespace}.state", 1, {"cleanup.policy": "compact"})
+    log.create_topic(f"{namespace}.parts", 1)
+    return lambda key: Chord(key, log, log.topic(f"{namespace}.state"), log.topic(f"{namespace}.parts"))
+
+
+def test_exactly_one_part_completes_a_chord(new_chord) -> None:
+    """Parts of several chords finish at once and in any order, with results that are large enough for checkpoints."""
+    parts = [(key, index) for key in (b"a", b"b", b"c") for index in range(20)]
+    random.Random(1).shuffle(parts)
+    for key in (b"a", b"b", b"c"):
+        new_chord(key).set_size(20)
+    with ThreadPoolExecutor(8) as pool:
+        found = pool.map(lambda part: new_chord(part[0]).finish_part(str(part[1]), part[1], b"%5000d" % part[1]), parts)
+        completed = [(key, results) for (key, _), results in zip(parts, found, strict=True) if results is not None]
+    expected = [b"%5000d" % index for index in range(20)]
+    assert sorted(completed) == [(b"a", expected), (b"b", expected), (b"c", expected)]
+
+
+def test_a_part_that_runs_twice_counts_once(new_chord) -> None:
+    """It neither completes the chord early nor again, unless its worker died before it had sent the callback."""
+    progress = new_chord(b"a")
+    assert progress.finish_part("x", 0, b"x") is None
+    progress.set_size(2)
+    assert progress.finish_part("x", 0, b"x") is None
+    progress.add_part()
+    assert progress.finish_part("added", None, b"added") is None
+    assert progress.finish_part("y", 1, b"y") == progress.finish_part("y", 1, b"y") == [b"x", b"y", b"added"]
+    progress.close()
+    assert progress.finish_part("y", 1, b"y") is None

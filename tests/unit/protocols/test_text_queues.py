@@ -11,11 +11,14 @@ import pytest
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
 from tests.unit.protocols.test_text_rights import Client
-from tests.unit.protocols.text_broker import settle
+from tests.unit.protocols.text_broker import settle, start_broker
 from tests.unit.protocols.text_session import Session, connect
 
 from logmq.broker.queues.jobs import JobState
+from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
+from logmq.errors import DiskFull
+from logmq.protocols.text.gathering import Gatherer
 from logmq.security.rule_filter import EVERY_RULE
 
 
@@ -136,19 +139,56 @@ async def test_invalid_lines() -> None:
     assert (await session.say(b"TAKE g t count=9\n")).endswith(b" 1 1 a\nEND 1\n")
 
 
-async def test_done_and_take_together_cost_one_write_and_no_pause() -> None:
+@pytest.mark.parametrize("take", [b"TAKE", b"take"], ids=["gathered", "parsed"])
+async def test_done_and_take_together_cost_one_write_and_no_pause(take: bytes) -> None:
     """Nothing is answered before the DONE is durable, and the TAKE sees its effect."""
     session = await connect()
     await session.broker.groups.settings.alter("g", {"queue.max.in.progress": "1"})
     await session.say(b"PRODUCE t a\nPRODUCE t b\n")
     receipt = await receipt_of(session)
     session.broker.store.held, session.transport.write_count = True, 0
-    assert await session.say(b"DONE g t %b\nTAKE g t wait=1m\n" % receipt) == b""
+    assert await session.say(b"DONE g t %b\n%b g t wait=1m\n" % (receipt, take)) == b""
     assert session.transport.reading
     session.broker.store.held = False
     await session.broker.store.commit()
     answer = await session.hear()
     assert (answer[:11], answer[-7:], session.transport.write_count) == (b"OK\nJOB 0-5-", b" 1 1 b\n", 1)
+
+
+async def test_gathered_workers_get_the_answers_that_each_would_get_alone() -> None:
+    """They share one commit. A wrong or repeated receipt, a lost client and an empty queue affect only one of them."""
+    broker = await start_broker()
+    gatherer = Gatherer(broker, asyncio.get_running_loop(), SYSTEM_CLOCK)
+    workers = [Session(broker, gatherer=gatherer) for _ in range(6)]
+    await workers[0].say(b"CREATE t format=batch\n" + b"PRODUCE t x\n" * 6)
+    for worker in workers:
+        worker.connection.data_received(b"TAKE g t\n")
+    receipts = [(await worker.hear()).split()[1] for worker in workers]
+    await workers[0].say(b"PRODUCE t y\n" * 4 + b"DONE g t %b\n" % receipts[1])
+    receipts[5] = receipts[4]
+    for number, (worker, receipt) in enumerate(zip(workers, receipts, strict=True)):
+        worker.connection.data_received(b"DONE g t %b\nTAKE g t worker=w%d\n" % (receipt, number))
+    workers[2].transport.lose()
+    workers[3].connection.data_received(b"PING\n")
+    await settle()
+    heard = [codes((await worker.hear()).decode().splitlines()) for worker in workers]
+    kinds = [[line.split()[0] for line in lines] for lines in heard]
+    assert kinds[:4] == [["OK", "JOB"], ["JOB_FINISHED", "JOB"], [], ["OK", "JOB", "PONG"]]
+    assert sorted(kinds[4] + kinds[5]) == ["JOB", "JOB_FINISHED", "NONE", "OK"]
+    running = {str(job.id): (job.worker, job.attempts) for job in await broker.queues.jobs("g", "t", JobState.RUNNING)}
+    assert len(running) == 5
+    assert running[heard[3][1].split()[1].rpartition("-")[0]] == ("w3", 1)
+    assert (broker.metrics.text["DONE"].count, broker.metrics.text["TAKE"].count) == (7, 12)
+
+
+async def test_a_gathered_done_is_not_confirmed_if_it_cannot_be_stored() -> None:
+    """The TAKE after it is still answered."""
+    session = await connect()
+    await session.say(b"PRODUCE t a\n")
+    receipt = await receipt_of(session)
+    session.broker.store.append_error = DiskFull("no space")
+    answer = await session.say(b"DONE g t %b\nTAKE g t\n" % receipt)
+    assert codes(answer.decode().splitlines()) == ["UNAVAILABLE", "NONE"]
 
 
 async def test_a_done_waits_for_earlier_messages_and_shares_a_commit_with_others() -> None:
@@ -220,6 +260,7 @@ async def test_a_worker_that_loses_its_rights_while_it_waits_gets_no_job(site: A
     await site.context.security.rules.remove([EVERY_RULE])
     await root.say("PRODUCE t secret\n")
     assert codes(await alice.hear()) == ["NOT_AUTHORIZED"]
+    assert codes(await alice.say("DONE g t 0-0-1\nTAKE g t\n", 2)) == ["NOT_AUTHORIZED"] * 2
     assert (await root.say("TAKE g t\n"))[0].endswith(" 1 6 secret")
 
 

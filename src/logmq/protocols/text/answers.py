@@ -175,6 +175,11 @@ def messages(offsets: Sequence[int], payloads: Sequence[bytes]) -> bytes:
     return b"MESSAGE %d %d %b\n" * len(payloads) % tuple(values)
 
 
+def job_line(partition: int, offset: int, token: int, attempt: int, payload: bytes) -> bytes:
+    """`JOB <receipt> <attempt> <length> <payload>`."""
+    return b"JOB %d-%d-%x %d %d %b\n" % (partition, offset, token, attempt, len(payload), payload)
+
+
 def end(number: int) -> bytes:
     """`END <number>`, the last line of an answer of several lines."""
     return b"END %d\n" % number

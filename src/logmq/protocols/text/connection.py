@@ -6,7 +6,7 @@ Appends overlap: runs of PRODUCE lines go to the broker back to back and are ans
 that is a single PRODUCE line is gathered with those of other clients (gathering.py) if the connection is idle. Any
 other request waits until all appends before it are answered, so that a client reads what it has written, and blocks
 the requests after it until it is answered itself. The exceptions are SEND, which overlaps like PRODUCE, and DONE, which
-overlaps with earlier DONE lines.
+overlaps with earlier DONE lines. A chunk that is a DONE and a TAKE is gathered, too (job_gathering.py).
 
 While requests are blocked (by a task, a full queue, or a client that does not read its answers), the transport is not
 read. So one chunk, one message and the queue bound what is kept for a client. During a TAKE it is read a little
@@ -182,6 +182,11 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if is_idle and session.rates.produce is None and self._gatherer.take(data, self, session.access):
             self._in_flight.gathered = True
             return
+        if is_idle and (worker := self._worker) is not None and session.rates.fetch is None:
+            self._task = self._gatherer.for_jobs().take(data, self, worker.name, session.access)
+            if self._task is not None:
+                self._taking = worker
+                return
         self._parser.feed(data)
         if self._following is not None:
             self._check_follow_end()
@@ -493,6 +498,19 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._task = worker.take(request, may_wait=self._ending is _IN_USE)
         self._task.add_done_callback(self._unblock)
         self._taking = worker
+
+    def worked(self, answer: bytes, unanswered: Take | None) -> bool:
+        """Answer a DONE and a TAKE that were gathered, or only the DONE. Returns False if the client has gone."""
+        self._task = self._taking = None
+        if self._is_gone:
+            return False
+        if unanswered is None and self._ending is _IN_USE and not self._parser.has_input and not self._is_paused:
+            self._output.send(answer)
+        else:
+            self._output.write(answer)
+            self._held = unanswered
+            self._process_requests()
+        return True
 
     def _stop_taking(self) -> None:
         if self._taking is not None:

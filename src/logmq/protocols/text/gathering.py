@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.values import append_of, offsets_of
@@ -27,6 +27,9 @@ from logmq.protocols.text.answers import acks, code_of, error_line
 from logmq.protocols.text.runs import PREFIX_SIZE_MAX, PRODUCE_SIZE, RETURN, target
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.storage.engine import Append, Appending, AppendResult
+
+if TYPE_CHECKING:
+    from logmq.protocols.text.job_gathering import JobGatherer
 
 _log = logging.getLogger(__name__)
 
@@ -51,7 +54,7 @@ class GatheredSender(Protocol):
 class Gatherer:
     """Gathers the messages of all connections. Belongs to the event loop's thread."""
 
-    __slots__ = ("_broker", "_clock", "_count_before", "_gathered", "_loop", "_turns")
+    __slots__ = ("_broker", "_clock", "_count_before", "_gathered", "_jobs", "_loop", "_turns")
 
     def __init__(self, broker: BrokerCore, loop: asyncio.AbstractEventLoop, clock: Clock) -> None:
         self._broker = broker
@@ -63,6 +66,15 @@ class Gatherer:
         """The number of messages at the last check for more."""
         self._turns = 0
         """Turns waited so far."""
+        self._jobs: JobGatherer | None = None
+
+    def for_jobs(self) -> JobGatherer:
+        """Its counterpart for workers, which a broker without queues does not load."""
+        if self._jobs is None:
+            from logmq.protocols.text.job_gathering import JobGatherer  # noqa: PLC0415
+
+            self._jobs = JobGatherer(self._broker)
+        return self._jobs
 
     def take(self, chunk: bytes, sender: GatheredSender, access: Access) -> bool:
         """Take the message if `chunk` is exactly one PRODUCE line. Returns False to leave the chunk to the parser.

@@ -20,14 +20,14 @@ from logmq.protocols.text.errors import BadCount, BadDuration, CommandError, Mis
 from logmq.protocols.text.requests import AnnouncedWrite, Cancel, Done, Extend, Reject, Retry, Send, Take
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE
 
-_CACHED_LINE_COUNT = 1024
+CACHED_LINE_COUNT = 1024
 """A worker sends the same TAKE, and the same start of a DONE, for every job."""
 _QUEUE = ("<group>", "<topic>")
 _RECEIPT = (*_QUEUE, "<receipt>")
 _HEADERS = {b"delay": DELAY, b"due": DUE, b"dedup": DEDUP_ID}
 
 
-@lru_cache(_CACHED_LINE_COUNT)
+@lru_cache(CACHED_LINE_COUNT)
 def parse_take(usage: str, rest: bytes) -> Take:
     """Raises: LogMQError."""
     words, options = _split(usage, rest, _QUEUE, {b"count", b"wait", b"lock", b"worker", b"encoding"})
@@ -130,7 +130,7 @@ def _split(
     return words[: len(required)], options
 
 
-@lru_cache(_CACHED_LINE_COUNT)
+@lru_cache(CACHED_LINE_COUNT)
 def _queue(group: bytes, topic: bytes) -> tuple[str, str]:
     return parse_group(group), parse_topic(topic)
 

@@ -16,7 +16,7 @@ from logmq.broker.queues.jobs import JobId, Outcome, Receipt, TakenJob, TakeRequ
 from logmq.errors import LogMQError
 from logmq.limits import KIB
 from logmq.protocols.jobs import ack_of, give_back, require_work, take_for
-from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line
+from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_line
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.producing import Refusal
@@ -49,7 +49,7 @@ class PendingDone:
         """The answer. May be called once it is `done`."""
         if (failure := self.future.exception()) is None:
             return OK
-        error = _as_refusal(failure)
+        error = known_error(failure)
         self.errors = [(error, 1)]
         return error_line(error)
 
@@ -58,7 +58,7 @@ class Worker:
     """The work of one connection on queues. `name` is used if a TAKE names no worker."""
 
     __slots__ = (
-        "_answered", "_broker", "_loop", "_may_wait", "_name", "_output", "_refuse", "_request", "_session", "_waiting",
+        "_answered", "_broker", "_loop", "_may_wait", "_output", "_refuse", "_request", "_session", "_waiting", "name",
     )  # fmt: skip
 
     _request: Take
@@ -70,7 +70,7 @@ class Worker:
     ) -> None:
         self._broker = context.broker
         self._session = context.session
-        self._name = name
+        self.name = name
         self._output = output
         self._refuse = refuse
         self._loop = asyncio.get_running_loop()
@@ -91,7 +91,7 @@ class Worker:
         self._request, self._may_wait = request, may_wait and request.wait_ms > 0
         step: _Step
         if request.count is None and self._session.rates.fetch is None:
-            worker = request.worker or self._name
+            worker = request.worker or self.name
             step = self._broker.queues.singly.take(request.group, request.topic, worker, request.lock_ms)
         else:
             step = self._loop.create_task(self._take(0))
@@ -110,7 +110,7 @@ class Worker:
         if bucket is not None and bucket.delay() > 0:
             self._output.flush()
             await bucket.paid(lambda: not self._output.is_open)
-        worker, count = request.worker or self._name, request.count or 1
+        worker, count = request.worker or self.name, request.count or 1
         wanted = TakeRequest({request.topic: None}, worker, count, wait_ms, request.lock_ms)
         taken = await take_for(self._broker, self._session, request.group, wanted)
         return [job for one in taken for job in one.jobs()]
@@ -120,7 +120,7 @@ class Worker:
         try:
             found = None if step.cancelled() else step.result()
         except Exception as error:
-            self._refuse(self._request, _as_refusal(error))
+            self._refuse(self._request, known_error(error))
         else:
             jobs = [found] if type(found) is TakenJob else found or []
             if not jobs and self._may_wait:
@@ -148,7 +148,7 @@ class Worker:
         request, lines = self._request, []
         for job in jobs:
             payload = b64encode(job.record.value or b"") if request.is_base64 else job.record.value or b""
-            lines.append(b"JOB %b %d %d %b\n" % (str(job.receipt).encode(), job.attempt, len(payload), payload))
+            lines.append(job_line(*job.receipt, job.attempt, payload))
         if request.count is not None:
             lines.append(end(len(jobs)))
         answer = b"".join(lines) or NONE
@@ -176,7 +176,8 @@ async def change_job(context: TextContext, request: Retry | Reject | Extend | Ca
     return OK
 
 
-def _as_refusal(error: BaseException) -> LogMQError:
+def known_error(error: BaseException) -> LogMQError:
+    """The error as a client is told it. One that is a bug is logged instead."""
     if isinstance(error, LogMQError):
         return error
     _log.error("a request failed with an unexpected error", exc_info=error)

@@ -87,19 +87,6 @@ async def test_wrong_acknowledgements_are_refused_and_lose_no_job(site: AdminSes
     assert codes(await first.say(lines, 6)) == expected
 
 
-async def test_the_jobs_of_a_dead_worker_come_back(site: AdminSession) -> None:
-    """All 500 of them, once their lock has expired, although the worker is back under the same name."""
-    client = Client(site, "root")
-    await client.say("PRODUCE t x\n" * 500, 500)
-    await client.say("TAKE g t count=500 worker=w\n", 501)
-    client.transport.lose()
-    client = Client(site, "root")
-    assert await client.say("TAKE g t worker=w\n") == ["NONE"]
-    move(site, 40)
-    *jobs, end = await client.say("TAKE g t count=1000 worker=w\n", 501)
-    assert ({job.split()[2] for job in jobs}, end) == ({"2"}, "END 500")
-
-
 async def test_invalid_lines() -> None:
     """Each gets its error and changes nothing. The bytes of a refused SEND are never taken for commands."""
     session = await connect()

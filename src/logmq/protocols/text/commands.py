@@ -317,8 +317,7 @@ _TABLE = (
     Command("GROUP", "<group>",
         "shows a group's members, and its committed offset and lag in each partition",
         "a GROUP line, MEMBER <host> <client id> <member id> lines each with READS <topic>/<partition> lines,"
-        " OFFSET <topic>/<partition> <offset> <high watermark> <lag> lines"
-        " or QUEUE <topic> <ready> <delayed> <running> <dead> lines, then END <count>",
+        " OFFSET <topic>/<partition> <offset> <high watermark> <lag> lines, then END <count>",
         "GROUP billing", _words(DescribeGroup, group=parse_group),
         needs("describe group", remark="shows topics that may be described")),
     Command("FORGET", "<group>", "deletes a group that has no members, with its committed offsets",

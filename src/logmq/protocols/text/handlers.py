@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from logmq.broker.groups.reports import SHARE
 from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, take_snapshots, topic_snapshots
 from logmq.config import TOPIC_SETTINGS
 from logmq.errors import UnknownRule
@@ -102,7 +101,7 @@ async def list_groups(context: TextContext, _request: ListGroups) -> bytes:
 
 async def describe_group(context: TextContext, request: DescribeGroup) -> bytes:
     """A `GROUP` line; for each member a `MEMBER` line and a `READS` line for each of its partitions; an `OFFSET` line
-    for each partition that the group committed for, or a `QUEUE` line for each of its queues; then `END <count>`."""
+    for each partition that the group committed for; then `END <count>`."""
     group = await context.broker.group_admin.report(request.group)
     snapshots = await take_snapshots(context.broker, _visible(context, group.offsets))
     lines = [_group_line(group.overview)]
@@ -112,10 +111,7 @@ async def describe_group(context: TextContext, request: DescribeGroup) -> bytes:
     async for partition in in_turns(sorted(snapshots), TURN_PARTITION_COUNT):
         offset, bounds = group.offsets[partition].offset, snapshots[partition].bounds
         lines.append(f"OFFSET {partition} {offset} {bounds.last_stable_offset} {bounds.lag(offset)}\n".encode())
-    reports = await context.broker.queues.reports(request.group) if group.overview.type == SHARE else []
-    queues = context.access.visible_of(reports, lambda queue: queue.topic)
-    lines += [f"QUEUE {one.topic} {one.ready} {one.delayed} {one.running} {one.dead}\n".encode() for one in queues]
-    return b"".join(lines) + end(len(snapshots) + len(queues))
+    return b"".join(lines) + end(len(snapshots))
 
 
 def list_rules(context: TextContext, _request: ListRules) -> bytes:

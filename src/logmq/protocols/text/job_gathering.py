@@ -109,7 +109,8 @@ class JobGatherer:
             await asyncio.sleep(0)
         del self._rounds[key]
         wanted = TakeRequest({topic: None}, round.names[0], len(round.names), 0, key[1], workers=round.names)
-        answers, jobs = await asyncio.gather(self._finish(group, topic, round), self._take(group, wanted))
+        taking = asyncio.ensure_future(self._take(group, wanted))
+        answers, jobs = await self._finish(group, topic, round), await taking
         counted = self._broker.metrics.text
         counted[Done.command].count += len(answers)
         counted[Take.command].count += len(jobs)

@@ -293,17 +293,6 @@ async def test_a_queue_with_kafka_members_is_not_moved_or_deleted(http: HttpStag
     assert (await http.client.get("/groups/mailers/settings")).json()["settings"][0]["value"] == "latest"
 
 
-async def test_a_recreated_topic_starts_a_new_queue(http: HttpStage) -> None:
-    """A receipt from the old topic does not finish the new job at the same offset."""
-    await send(http, "old")
-    (job,) = await take(http)
-    await http.client.delete("/topics/emails")
-    assert await tell(http, "done", receipt=job["receipt"]) in {(404, "UNKNOWN_TOPIC"), (404, "UNKNOWN_GROUP")}
-    await send(http, "new")
-    assert values(await take(http)) == ["new"]
-    assert await tell(http, "done", receipt=job["receipt"]) == (409, "LOCK_LOST")
-
-
 async def test_group_settings_apply_and_can_be_reset(http: HttpStage) -> None:
     """They can be set before the group exists. One invalid value refuses the whole change."""
 

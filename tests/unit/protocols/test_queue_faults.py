@@ -15,6 +15,7 @@ from tests.unit.protocols.kafka.kafka_session import until
 from tests.unit.protocols.text_session import Session
 
 from logmq.model import TopicPartition
+from logmq.storage.engine import Role
 
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 
@@ -119,7 +120,7 @@ async def test_open_and_aborted_transactions_give_no_jobs(http: HttpStage, worke
     await http.broker.append([part(7, 0, "aborted", partition=partition)])
     await send(http, "kept")
     assert await worker.take() == []
-    await http.broker.append([marker(7, commit=False, partition=partition)])
+    await http.broker.append([marker(7, Role.ABORT, partition=partition)])
     assert [job.value for job in await worker.take()] == ["kept"]
 
 

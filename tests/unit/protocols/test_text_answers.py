@@ -224,3 +224,4 @@ async def test_the_page_is_what_happens(monkeypatch: pytest.MonkeyPatch) -> None
                 expected += line.encode() + b"\n"
         assert re.fullmatch(re.escape(expected).replace(rb"\.\.\.", b".*"), heard, re.DOTALL), heard.decode()
     assert session.transport.closed
+    await broker.stop()

@@ -12,8 +12,9 @@ from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
 from tests.unit.protocols.test_text_rights import Client
 from tests.unit.protocols.text_broker import settle, start_broker
-from tests.unit.protocols.text_session import Session, connect
+from tests.unit.protocols.text_session import Session
 
+from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.jobs import JobState
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
@@ -28,6 +29,14 @@ async def site(tmp_path: Path) -> AsyncIterator[AdminSession]:
     async with admin_session(tmp_path, config) as session:
         session.clock.ms = NOW_MS
         yield session
+        await session.broker.stop()
+
+
+@pytest.fixture
+async def broker() -> AsyncIterator[BrokerCore]:
+    broker = await start_broker()
+    yield broker
+    await broker.stop()
 
 
 def move(site: AdminSession, seconds: int) -> None:
@@ -43,9 +52,9 @@ def codes(lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("format", [b"plain", b"batch"])
-async def test_any_payload_reaches_a_worker(format: bytes) -> None:
+async def test_any_payload_reaches_a_worker(broker: BrokerCore, format: bytes) -> None:
     """As it is with its length, or as base64 on one line; also from a SEND that is longer than other commands."""
-    session, payload, long = await connect(), b" a\r\nDONE \x00\xff -- ", b"x -- y=" * 1000
+    session, payload, long = Session(broker), b" a\r\nDONE \x00\xff -- ", b"x -- y=" * 1000
     await session.say(b"CREATE t format=%b\n" % format)
     await session.say(b"WRITE t %d\n%b\nSEND t length=%d\n%b\n" % ((len(payload), payload) * 2))
     assert (await session.say(b"SEND t -- %b\nSEND t --\n" % long)).count(b"OK 0-") == 2
@@ -87,9 +96,9 @@ async def test_wrong_acknowledgements_are_refused_and_lose_no_job(site: AdminSes
     assert codes(await first.say(lines, 6)) == expected
 
 
-async def test_invalid_lines() -> None:
+async def test_invalid_lines(broker: BrokerCore) -> None:
     """Each gets its error and changes nothing. The bytes of a refused SEND are never taken for commands."""
-    session = await connect()
+    session = Session(broker)
     await session.say(b"SEND t -- a\nPRODUCE plain a\nCOMMIT readers t 0\n")
     for line, code in [
         (b"TAKE g", b"MISSING_ARGUMENT"),
@@ -127,24 +136,23 @@ async def test_invalid_lines() -> None:
 
 
 @pytest.mark.parametrize("take", [b"TAKE", b"take"], ids=["gathered", "parsed"])
-async def test_done_and_take_together_cost_one_write_and_no_pause(take: bytes) -> None:
+async def test_done_and_take_together_cost_one_write_and_no_pause(broker: BrokerCore, take: bytes) -> None:
     """Nothing is answered before the DONE is durable, and the TAKE sees its effect."""
-    session = await connect()
-    await session.broker.groups.settings.alter("g", {"queue.max.in.progress": "1"})
+    session = Session(broker)
+    await broker.groups.settings.alter("g", {"queue.max.in.progress": "1"})
     await session.say(b"PRODUCE t a\nPRODUCE t b\n")
     receipt = await receipt_of(session)
-    session.broker.store.held, session.transport.write_count = True, 0
+    broker.store.held, session.transport.write_count = True, 0
     assert await session.say(b"DONE g t %b\n%b g t wait=1m\n" % (receipt, take)) == b""
     assert session.transport.reading
-    session.broker.store.held = False
-    await session.broker.store.commit()
+    broker.store.held = False
+    await broker.store.commit()
     answer = await session.hear()
     assert (answer[:11], answer[-7:], session.transport.write_count) == (b"OK\nJOB 0-5-", b" 1 1 b\n", 1)
 
 
-async def test_gathered_workers_get_the_answers_that_each_would_get_alone() -> None:
+async def test_gathered_workers_get_the_answers_that_each_would_get_alone(broker: BrokerCore) -> None:
     """They share one commit. A wrong or repeated receipt, a lost client and an empty queue affect only one of them."""
-    broker = await start_broker()
     gatherer = Gatherer(broker, asyncio.get_running_loop(), SYSTEM_CLOCK)
     workers = [Session(broker, gatherer=gatherer) for _ in range(6)]
     await workers[0].say(b"CREATE t format=batch\n" + b"PRODUCE t x\n" * 6)
@@ -168,36 +176,44 @@ async def test_gathered_workers_get_the_answers_that_each_would_get_alone() -> N
     assert (broker.metrics.text["DONE"].count, broker.metrics.text["TAKE"].count) == (7, 12)
 
 
-async def test_a_gathered_done_is_not_confirmed_if_it_cannot_be_stored() -> None:
+async def test_done_and_take_for_different_queues_are_not_confused(broker: BrokerCore) -> None:
+    """Each goes to the queue that it names."""
+    session = Session(broker)
+    await session.say(b"PRODUCE t a\nPRODUCE u b\n")
+    answer = await session.say(b"DONE g t %b\nTAKE g u\n" % await receipt_of(session))
+    assert (answer[:7], answer[-7:]) == (b"OK\nJOB ", b" 1 1 b\n")
+
+
+async def test_a_gathered_done_is_not_confirmed_if_it_cannot_be_stored(broker: BrokerCore) -> None:
     """The TAKE after it is still answered."""
-    session = await connect()
+    session = Session(broker)
     await session.say(b"PRODUCE t a\n")
     receipt = await receipt_of(session)
-    session.broker.store.append_error = DiskFull("no space")
+    broker.store.append_error = DiskFull("no space")
     answer = await session.say(b"DONE g t %b\nTAKE g t\n" % receipt)
     assert codes(answer.decode().splitlines()) == ["UNAVAILABLE", "NONE"]
 
 
-async def test_a_done_waits_for_earlier_messages_and_shares_a_commit_with_others() -> None:
+async def test_a_done_waits_for_earlier_messages_and_shares_a_commit_with_others(broker: BrokerCore) -> None:
     """So a job is never finished before the follow-up job that its worker has sent is stored."""
-    session = await connect()
+    session = Session(broker)
     await session.say(b"PRODUCE t a\nPRODUCE t b\n")
     receipts = await receipt_of(session), await receipt_of(session)
-    session.broker.store.held = True
+    broker.store.held = True
     await session.say(b"SEND t -- next\nDONE g t %b\nDONE g t %b\n" % receipts)
-    assert (await session.broker.queues.reports_here())[0].running == 2
-    session.broker.store.held = False
-    await session.broker.store.commit()
-    session.broker.store.calls.clear()
+    assert (await broker.queues.reports_here())[0].running == 2
+    broker.store.held = False
+    await broker.store.commit()
+    broker.store.calls.clear()
     assert await session.hear() == b"OK 0-10\nOK\nOK\n"
-    assert len(session.broker.store.calls) == 1
+    assert len(broker.store.calls) == 1
 
 
 @pytest.mark.parametrize("ending", ["lost", "eof", "shutdown"])
-async def test_a_waiting_take_ends_with_its_client(ending: str) -> None:
+async def test_a_waiting_take_ends_with_its_client(broker: BrokerCore, ending: str) -> None:
     """Also if more lines have followed it. A job that is released then goes to the worker that is still there."""
-    gone = await connect()
-    holder, live = Session(gone.broker), Session(gone.broker)
+    gone = Session(broker)
+    holder, live = Session(broker), Session(broker)
     await holder.say(b"PRODUCE t a\n")
     receipt = await receipt_of(holder)
     assert await gone.say(b"PING\nTAKE g t wait=1m\nPING\n") + await gone.say(b"PING\n") == b"PONG\n"
@@ -210,10 +226,10 @@ async def test_a_waiting_take_ends_with_its_client(ending: str) -> None:
 
 
 @pytest.mark.parametrize("options", [b"wait=1m", b"wait=1m count=1"])
-async def test_ready_jobs_go_to_a_client_that_can_still_read(options: bytes) -> None:
+async def test_ready_jobs_go_to_a_client_that_can_still_read(broker: BrokerCore, options: bytes) -> None:
     """If it has gone instead, they are returned without counting the attempt."""
-    lost = await connect()
-    closing = Session(lost.broker)
+    lost = Session(broker)
+    closing = Session(broker)
     await lost.say(b"PRODUCE t a\n")
     lost.connection.data_received(b"TAKE g t %b\n" % options)
     lost.transport.lose()
@@ -224,16 +240,16 @@ async def test_ready_jobs_go_to_a_client_that_can_still_read(options: bytes) -> 
     assert closing.transport.closed
 
 
-async def test_a_wait_has_an_end_and_a_bound() -> None:
+async def test_a_wait_has_an_end_and_a_bound(broker: BrokerCore) -> None:
     """It ends with its time or its topic, and the broker keeps only so much of what the client sends meanwhile."""
-    session = await connect()
+    session = Session(broker)
     await session.say(b"CREATE t\nTAKE g t wait=1ms\n")
     await asyncio.sleep(0.005)
     await session.hear()
     assert await session.say(b"TAKE g t wait=1m\n") + await session.say(b"x" * 70_000) == b""
     assert not session.transport.reading
-    await Session(session.broker).say(b"DROP t\n")
-    await session.broker.queues.tidy()
+    await Session(broker).say(b"DROP t\n")
+    await broker.queues.tidy()
     assert (await session.hear()).startswith(b"ERR UNKNOWN_TOPIC")
 
 

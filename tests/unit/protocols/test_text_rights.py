@@ -51,6 +51,7 @@ async def broker(tmp_path: Path) -> AsyncIterator[AdminSession]:
         await session.context.security.users.add("carol", "correct-horse")
         await Client(session, "root").say("PRODUCE orders one\nCOMMIT billing orders 0\n", 2)
         yield session
+        await session.broker.stop()
 
 
 WORK = ["read group:mailers", "read topic:orders"]

@@ -6,7 +6,7 @@ Appends overlap: runs of PRODUCE lines go to the broker back to back and are ans
 that is a single PRODUCE line is gathered with those of other clients (gathering.py) if the connection is idle. Any
 other request waits until all appends before it are answered, so that a client reads what it has written, and blocks
 the requests after it until it is answered itself. The exceptions are SEND, which overlaps like PRODUCE, and DONE, which
-overlaps with earlier DONE lines. A chunk that is a DONE and a TAKE is gathered, too (job_gathering.py).
+overlaps with earlier DONE lines. Single DONE and TAKE lines are gathered, too (job_gathering.py).
 
 While requests are blocked (by a task, a full queue, or a client that does not read its answers), the transport is not
 read. So one chunk, one message and the queue bound what is kept for a client. During a TAKE it is read a little
@@ -146,13 +146,13 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """The next request, which has to wait."""
         self._prepared: Request | None = None
         """The request for which `prepare` has been called."""
-        self._task: asyncio.Future[None] | None = None
+        self._task: asyncio.Task[None] | None = None
         """Blocks the requests: one that cannot be answered at once, or a pause for other clients."""
         self._following: MessageReading | None = None
         """What the task answers, if it is a FOLLOW."""
         self._worker: Worker | None = None
         self._taking: Worker | None = None
-        """The worker, while the task stands for its TAKE."""
+        """The worker, while the task answers its TAKE or its gathered chunk."""
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
@@ -385,7 +385,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._task = self._loop.create_task(work)
         self._task.add_done_callback(self._unblock)
 
-    def _unblock(self, task: asyncio.Future[None]) -> None:
+    def _unblock(self, task: asyncio.Task[None]) -> None:
         self._task = self._taking = None
         following, self._following = self._following, None
         error = None if task.cancelled() else task.exception()
@@ -495,12 +495,11 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _take(self, request: Take) -> None:
         worker = self._worker or self._new_worker()
-        self._task = worker.take(request, may_wait=self._ending is _IN_USE)
-        self._task.add_done_callback(self._unblock)
+        self._block_on(worker.take(request, may_wait=self._ending is _IN_USE))
         self._taking = worker
 
     def worked(self, answer: bytes, unanswered: Take | None) -> bool:
-        """Answer a DONE and a TAKE that were gathered, or only the DONE. Returns False if the client has gone."""
+        """See `GatheredWorker`."""
         self._task = self._taking = None
         if self._is_gone:
             return False
@@ -532,9 +531,10 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._in_flight.add(pending)
         pending.future.add_done_callback(self._job_finished)
 
-    def _job_finished(self, future: asyncio.Future[None]) -> None:
-        future.exception()  # asyncio would log it if the client has gone
-        self._appended()
+    def _job_finished(self, future: asyncio.Future[bytes]) -> None:
+        if not future.cancelled():  # which happens only when the loop stops
+            future.exception()  # asyncio would log it if the client has gone
+            self._appended()
 
     # -- reading -----------------------------------------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ def parse_take(usage: str, rest: bytes) -> Take:
     if options.get(b"encoding", b"base64") != b"base64":
         raise CommandError(f"{show(options[b'encoding'])} is not an encoding: use base64, or leave the option out")
     worker = _text(unquote_to_bytes(options.get(b"worker", b"")))
-    return Take(*_queue(*words), count, wait_ms, _duration(options.get(b"lock")), worker, b"encoding" in options)
+    return Take(*parse_queue(*words), count, wait_ms, _duration(options.get(b"lock")), worker, b"encoding" in options)
 
 
 def parse_done(usage: str, rest: bytes) -> Done:
@@ -48,7 +48,7 @@ def parse_done(usage: str, rest: bytes) -> Done:
     words = rest.split()
     if len(words) != len(_RECEIPT):
         _split(usage, rest, _RECEIPT, ())
-    group, topic = _queue(words[0], words[1])
+    group, topic = parse_queue(words[0], words[1])
     return Done(group, topic, _text(words[2]))
 
 
@@ -56,26 +56,26 @@ def parse_retry(usage: str, rest: bytes) -> Retry:
     """Raises: LogMQError."""
     head, reason = _cut_text(rest)
     (group, topic, receipt), options = _split(usage, head, _RECEIPT, {b"delay"})
-    return Retry(*_queue(group, topic), _text(receipt), _duration(options.get(b"delay")), _text(reason or b""))
+    return Retry(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"delay")), _text(reason or b""))
 
 
 def parse_reject(usage: str, rest: bytes) -> Reject:
     """Raises: LogMQError."""
     head, reason = _cut_text(rest)
     (group, topic, receipt), _ = _split(usage, head, _RECEIPT, ())
-    return Reject(*_queue(group, topic), _text(receipt), _text(reason or b""))
+    return Reject(*parse_queue(group, topic), _text(receipt), _text(reason or b""))
 
 
 def parse_extend(usage: str, rest: bytes) -> Extend:
     """Raises: LogMQError."""
     (group, topic, receipt), options = _split(usage, rest, _RECEIPT, {b"lock"})
-    return Extend(*_queue(group, topic), _text(receipt), _duration(options.get(b"lock")))
+    return Extend(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"lock")))
 
 
 def parse_cancel(usage: str, rest: bytes) -> Cancel:
     """Raises: LogMQError."""
     (group, topic, job), _ = _split(usage, rest, (*_QUEUE, "<job>"), ())
-    return Cancel(*_queue(group, topic), _text(job))
+    return Cancel(*parse_queue(group, topic), _text(job))
 
 
 def parse_send(usage: str, rest: bytes) -> Send | AnnouncedWrite:
@@ -131,7 +131,8 @@ def _split(
 
 
 @lru_cache(CACHED_LINE_COUNT)
-def _queue(group: bytes, topic: bytes) -> tuple[str, str]:
+def parse_queue(group: bytes, topic: bytes) -> tuple[str, str]:
+    """Raises: InvalidGroupName, InvalidTopicName."""
     return parse_group(group), parse_topic(topic)
 
 

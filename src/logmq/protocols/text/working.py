@@ -1,4 +1,4 @@
-"""The commands of a worker. This module is loaded with the first of them.
+"""The commands of a worker, unless they are gathered (job_gathering.py). This module is loaded with the first of them.
 
 A TAKE has two steps. The first asks for the jobs that are ready and is never cancelled, so that a client that has
 closed its sending side still gets them. If there are none, the second step waits, but only while the client can send.
@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from base64 import b64encode
-from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
 
-from logmq.broker.queues.jobs import JobId, Outcome, Receipt, TakenJob, TakeRequest
+from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.protocols.jobs import ack_of, give_back, require_work, take_for
+from logmq.protocols.jobs import ack_of, give_back, require_work, returns_of, take_for
 from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_line
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
@@ -23,8 +23,6 @@ from logmq.protocols.text.producing import Refusal
 from logmq.protocols.text.requests import Cancel, Done, Extend, Reject, Request, Retry, Take
 
 _log = logging.getLogger(__name__)
-
-_Step: TypeAlias = "asyncio.Future[TakenJob | None] | asyncio.Task[list[TakenJob]]"
 
 
 class PendingDone:
@@ -36,7 +34,7 @@ class PendingDone:
     size = KIB
     """About the memory that it takes."""
 
-    def __init__(self, future: asyncio.Future[None]) -> None:
+    def __init__(self, future: asyncio.Future[bytes]) -> None:
         self.future = future
         self.errors: Sequence[Refusal] = ()
 
@@ -48,7 +46,7 @@ class PendingDone:
     def answers(self) -> bytes:
         """The answer. May be called once it is `done`."""
         if (failure := self.future.exception()) is None:
-            return OK
+            return self.future.result()
         error = known_error(failure)
         self.errors = [(error, 1)]
         return error_line(error)
@@ -57,119 +55,96 @@ class PendingDone:
 class Worker:
     """The work of one connection on queues. `name` is used if a TAKE names no worker."""
 
-    __slots__ = (
-        "_answered", "_broker", "_loop", "_may_wait", "_output", "_refuse", "_request", "_session", "_waiting", "name",
-    )  # fmt: skip
-
-    _request: Take
-    _answered: asyncio.Future[None]
-    """These two belong to the TAKE in progress."""
+    __slots__ = ("_context", "_may_wait", "_output", "_refuse", "_waiting", "name")
 
     def __init__(
         self, context: TextContext, name: str, output: TextOutput, refuse: Callable[[Request, LogMQError], None]
     ) -> None:
-        self._broker = context.broker
-        self._session = context.session
         self.name = name
+        self._context = context
         self._output = output
         self._refuse = refuse
-        self._loop = asyncio.get_running_loop()
         self._may_wait = False
-        self._waiting: asyncio.Task[list[TakenJob]] | None = None
+        self._waiting: asyncio.Timeout | None = None
 
     def done(self, request: Done) -> PendingDone:
-        """Start to finish a job. Raises: NotAuthorized, InvalidJobId."""
-        require_work(self._session.access, request.group, (request.topic,))
-        receipt = Receipt.parse(request.receipt)
-        return PendingDone(self._broker.queues.singly.done(request.group, request.topic, receipt))
+        """Start to finish a job. Raises: NotAuthorized."""
+        require_work(self._context.access, request.group, (request.topic,))
+        return PendingDone(asyncio.ensure_future(change_job(self._context, request)))
 
-    def take(self, request: Take, *, may_wait: bool) -> asyncio.Future[None]:
-        """Start to answer a TAKE; the future completes when that is done. Raises: InvalidJobRequest.
-
-        It flushes the output before it waits and when it has answered, so earlier answers can share its write.
-        """
-        self._request, self._may_wait = request, may_wait and request.wait_ms > 0
-        step: _Step
-        if request.count is None and self._session.rates.fetch is None:
-            worker = request.worker or self.name
-            step = self._broker.queues.singly.take(request.group, request.topic, worker, request.lock_ms)
-        else:
-            step = self._loop.create_task(self._take(0))
-        step.add_done_callback(self._end_step)
-        self._answered = self._loop.create_future()
-        return self._answered
+    def take(self, request: Take, *, may_wait: bool) -> Coroutine[Any, Any, None]:
+        """The work of answering a TAKE. It flushes the output, so earlier answers can share its write."""
+        self._may_wait = may_wait and request.wait_ms > 0
+        return self._answer(request)
 
     def stop_waiting(self) -> None:
         """Let the TAKE in progress end without waiting for new jobs."""
         self._may_wait = False
-        if self._waiting is not None:
-            self._waiting.cancel()
+        if self._waiting is not None and not self._waiting.expired():
+            self._waiting.reschedule(0)
 
-    async def _take(self, wait_ms: int) -> list[TakenJob]:
-        request, bucket = self._request, self._session.rates.fetch
+    async def _answer(self, request: Take) -> None:
+        broker, bucket = self._context.broker, self._context.session.rates.fetch
         if bucket is not None and bucket.delay() > 0:
             self._output.flush()
             await bucket.paid(lambda: not self._output.is_open)
+        try:
+            taken = await self._take(request, 0) or await self._wait(request)
+            answer = _answer_of(request, taken)
+        except LogMQError as error:
+            self._refuse(request, error)
+            return
+        if not self._output.is_open:
+            await give_back(broker, request.group, returns_of(taken))
+            return
+        self._output.send(answer)
+        if bucket is not None:
+            bucket.spend(len(answer))
+
+    async def _take(self, request: Take, wait_ms: int) -> list[Taken]:
         worker, count = request.worker or self.name, request.count or 1
         wanted = TakeRequest({request.topic: None}, worker, count, wait_ms, request.lock_ms)
-        taken = await take_for(self._broker, self._session, request.group, wanted)
-        return [job for one in taken for job in one.jobs()]
+        return await take_for(self._context.broker, self._context.session, request.group, wanted)
 
-    def _end_step(self, step: asyncio.Future[Any]) -> None:
-        self._waiting = None
+    async def _wait(self, request: Take) -> list[Taken]:
+        if not self._may_wait:
+            return []
+        self._output.flush()
         try:
-            found = None if step.cancelled() else step.result()
-        except Exception as error:
-            self._refuse(self._request, known_error(error))
-        else:
-            jobs = [found] if type(found) is TakenJob else found or []
-            if not jobs and self._may_wait:
-                self._wait()
-                return
-            if jobs and not self._output.is_open:
-                self._give_back(jobs)
-                return
-            self._write(jobs)
-        self._output.flush()
-        self._answered.set_result(None)
-
-    def _wait(self) -> None:
-        self._output.flush()
-        self._may_wait = False
-        self._waiting = self._loop.create_task(self._take(self._request.wait_ms))
-        self._waiting.add_done_callback(self._end_step)
-
-    def _give_back(self, jobs: Sequence[TakenJob]) -> None:
-        acks = [ack_of(self._request.topic, job.receipt, Outcome.RETURN) for job in jobs]
-        task = self._loop.create_task(give_back(self._broker, self._request.group, acks))
-        task.add_done_callback(lambda _: self._answered.set_result(None))
-
-    def _write(self, jobs: Sequence[TakenJob]) -> None:
-        request, lines = self._request, []
-        for job in jobs:
-            payload = b64encode(job.record.value or b"") if request.is_base64 else job.record.value or b""
-            lines.append(job_line(*job.receipt, job.attempt, payload))
-        if request.count is not None:
-            lines.append(end(len(jobs)))
-        answer = b"".join(lines) or NONE
-        self._output.write(answer)
-        if self._session.rates.fetch is not None:
-            self._session.rates.fetch.spend(len(answer))
+            async with asyncio.timeout(None) as self._waiting:
+                return await self._take(request, request.wait_ms)
+        except TimeoutError:
+            return []
+        finally:
+            self._waiting = None
 
 
-async def change_job(context: TextContext, request: Retry | Reject | Extend | Cancel) -> bytes:
+def _answer_of(request: Take, taken: Sequence[Taken]) -> bytes:
+    encode = b64encode if request.is_base64 else bytes
+    lines = [
+        job_line(one.partition, offset, one.token, attempt, encode(value or b""))
+        for one in taken
+        for offset, attempt, value in zip(one.offsets, one.attempts, one.values(), strict=True)
+    ]
+    return b"".join(lines) + (end(len(lines)) if request.count is not None else b"" if lines else NONE)
+
+
+async def change_job(context: TextContext, request: Done | Retry | Reject | Extend | Cancel) -> bytes:
     """`OK`, once the change is durable."""
     queues, group, topic = context.broker.queues, request.group, request.topic
     if isinstance(request, Cancel):
         await queues.cancel(group, topic, [JobId.parse(request.job)])
         return OK
     receipt = Receipt.parse(request.receipt)
-    if isinstance(request, Retry):
-        ack = ack_of(topic, receipt, Outcome.RETRY, request.delay_ms, request.reason)
-    elif isinstance(request, Reject):
-        ack = ack_of(topic, receipt, Outcome.REJECT, None, request.reason)
-    else:
-        ack = ack_of(topic, receipt, Outcome.EXTEND, request.lock_ms)
+    match request:
+        case Done():
+            ack = ack_of(topic, receipt, Outcome.DONE)
+        case Retry():
+            ack = ack_of(topic, receipt, Outcome.RETRY, request.delay_ms, request.reason)
+        case Reject():
+            ack = ack_of(topic, receipt, Outcome.REJECT, None, request.reason)
+        case Extend():
+            ack = ack_of(topic, receipt, Outcome.EXTEND, request.lock_ms)
     (error,) = await queues.acknowledge(group, "", [ack])
     if error is not None:
         raise error

@@ -56,6 +56,7 @@ async def http_stage(directory: Path, **settings: Any) -> AsyncIterator[HttpStag
         transport = httpx.ASGITransport(app=cast(Any, make_app(context)))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
             yield HttpStage(made.broker, made.clock, context, client)
+        await made.broker.stop()
 
 
 class Client:

@@ -78,6 +78,7 @@ async def opened(directory: Path) -> AsyncIterator[Site]:
         finally:
             context.stopping.set()
             security.close()
+            await made.broker.stop()
 
 
 @pytest.fixture

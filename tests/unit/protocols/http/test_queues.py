@@ -57,7 +57,8 @@ async def workers_are(client: httpx.AsyncClient, count: int) -> None:
 async def joined_share(http: HttpStage, group: str, topic: str) -> None:
     """A Kafka share consumer joins the group."""
     beat = ShareHeartbeat("m1", 0, None, "app", "/10.0.0.1", frozenset({topic}))
-    assert (await http.broker.groups.of(group).groups_of(ShareGroups).heartbeat(group, beat)).refusal is None
+    result = await http.broker.groups.of(group).groups_of(ShareGroups).heartbeat(group, beat, lambda _: True)
+    assert result.refusal is None
 
 
 def move(http: HttpStage, duration_ms: int) -> None:

@@ -51,7 +51,6 @@ def small_limits() -> Iterator[None]:
             patch.setattr(module, "BACKUP_PACK_SIZE", PACK_SIZE)
         for module in (catalog, download):
             patch.setattr(module, "BACKUP_DOWNLOADS_MAX", 1)
-        patch.setattr(shipping, "BACKUP_UPLOADS_MAX", 1)
         patch.setattr(packing, "BACKUP_PIECE_SIZE", 700)
         patch.setattr(catalog, "_FIRST_READ_SIZE", 1_000)
         patch.setattr(tidying, "_SMALL_PACKS_MAX", 3)

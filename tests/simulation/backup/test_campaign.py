@@ -52,7 +52,7 @@ BUGS = {
         (restore, "_complete_logs", "segment.file.sync()", "pass", 0),
 }  # fmt: skip
 """Where each is planted, the text that is replaced and its replacement, and the seed to try first."""
-QUICK_BUGS = ("a compacted segment", "a replaced file", "the note", "merging", "sweeping", "a restore does not")
+QUICK_BUGS = ("a compacted segment", "a replaced file", "the note", "merging", "a restore does not")
 
 
 def plant(monkeypatch, owner, name, old, new):

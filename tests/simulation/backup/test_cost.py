@@ -3,7 +3,6 @@
 from collections import Counter
 
 import pytest
-from tests.simulation.backup.conftest import HOUR_MS
 from tests.simulation.disk import PowerCut
 from tests.simulation.workload import make_append
 
@@ -11,6 +10,8 @@ from logmq.model import Format, TopicPartition
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.backup.restore import restore
+
+HOUR_MS = 3600_000
 
 
 @pytest.mark.parametrize("partition_count", [1, 100])

@@ -14,6 +14,7 @@ from math import inf
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
+from logmq.limits import BACKUP_UPLOADS_MAX
 from logmq.storage.local.backup.catalog import Found, find_point, show_time
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.backup.ownership import Note
@@ -23,7 +24,7 @@ from logmq.storage.local.backup.stores import RetryingObjects, connect_to_write,
 from logmq.storage.local.backup.tidying import BytesLost, Tidier
 from logmq.storage.local.backup.writer import Writer, admit
 from logmq.storage.local.files import Directory, SyncFailed
-from logmq.storage.objects.connecting import open_objects
+from logmq.storage.objects.connecting import directory_of, open_objects
 from logmq.storage.objects.contract import Objects, ServiceTimeout
 from logmq.storage.objects.errors import is_refusal
 from logmq.storage.statistics import BackupStatistics
@@ -118,19 +119,22 @@ class ContinuousBackup:
         """How the backup is doing."""
         now = self._covered if self._source is None else self._source.now()
         lag_s = 0.0 if now.changes == self._covered.changes else now.time_s - self._covered.time_s
-        counted = self._objects
+        objects = self._objects
         return BackupStatistics(
             *(self._url, self._state, self._error or None, round(lag_s, 3), self._point_ms),
-            *(counted.uploaded_size, counted.request_count, counted.failure_count),
+            *(objects.uploaded_size, objects.request_count, objects.failure_count),
         )
 
     # -- in the background -------------------------------------------------------------------------------------------
 
     async def _run(self, source: Source) -> None:
         afresh = False
+        # Parallel writes hide the latency of a network. On a disk they only cost more, and delay the broker's syncs.
+        uploads_max = BACKUP_UPLOADS_MAX if directory_of(self._url) is None else 1
         while True:
             try:
-                await self._write(await Writer.join(self._objects, source, self._note, afresh=afresh))
+                writer = await Writer.join(self._objects, source, self._note, afresh=afresh, uploads_max=uploads_max)
+                await self._write(writer)
                 return
             except BytesLost as error:
                 _log.error("the backup is damaged, so everything is uploaded again", extra={"reason": str(error)})

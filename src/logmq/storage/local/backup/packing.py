@@ -80,7 +80,9 @@ class Destination(Protocol):
 class Uploads:
     """Writes the packs and states of one generation."""
 
-    def __init__(self, objects: Destination, generation: int) -> None:
+    def __init__(self, objects: Destination, generation: int, count_max: int = 1) -> None:
+        """`count_max` is how many packs may be written at a time."""
+        self.count_max = count_max
         self._objects = objects
         self.generation = generation
         self._numbers = count(1)

@@ -15,7 +15,7 @@ from itertools import count
 from msgspec import Struct, field
 
 from logmq.checksum import crc32c
-from logmq.limits import BACKUP_PACK_SIZE, BACKUP_UPLOADS_MAX
+from logmq.limits import BACKUP_PACK_SIZE
 from logmq.model import TopicPartition
 from logmq.storage.local import checkpoint
 from logmq.storage.local.backup.format import Point, Run, StoredLog, StoredSegment, checksum_of, first_stream
@@ -107,7 +107,7 @@ class Shipper:
             try:
                 while (pack := await self._source.in_thread(next, packs, None)) is not None:
                     writing.append(asyncio.create_task(self._uploads.put_pack(pack)))
-                    if len(writing) >= BACKUP_UPLOADS_MAX:
+                    if len(writing) >= self._uploads.count_max:
                         await writing.pop(0)
             except OSError:
                 await asyncio.gather(*writing)  # the next round relies on them

@@ -28,7 +28,9 @@ class Writer:
         """The moment up to which everything is in the backup, once `ship` has returned."""
 
     @classmethod
-    async def join(cls, objects: Objects, source: Source, note: Note, *, afresh: bool = False) -> Writer:
+    async def join(
+        cls, objects: Objects, source: Source, note: Note, *, afresh: bool = False, uploads_max: int = 1
+    ) -> Writer:
         """Begin a generation. With `afresh`, or if the backup is damaged, everything is uploaded again.
 
         Raises: BackupError, Refused.
@@ -38,7 +40,7 @@ class Writer:
         generation = await claim(objects, token, 0 if before is None else before.point.generation)
         found = await find_admitted(objects, source, note)  # again: until the claim, its last writer could add to it
         base = None if found is None or found.problems or afresh else found.point
-        uploads = Uploads(objects, generation)
+        uploads = Uploads(objects, generation, uploads_max)
         return cls(objects, source, uploads, note, Shipper(source, uploads, token, base))
 
     @property

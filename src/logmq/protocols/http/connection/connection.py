@@ -53,6 +53,7 @@ from logmq.protocols.http.problems import (
     WrongVersion,
     problem_of,
 )
+from logmq.protocols.http.requests.long_poll import INPUT_ENDED
 
 _log = logging.getLogger(__name__)
 
@@ -80,6 +81,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self._now_ms = now_ms
         self._certificate: str | None = None
         """The subject of the client's certificate."""
+        self._ended = asyncio.Event()
         self._in_head = True
         self._head_size = 0
         """Bytes of URL, headers and trailers of the request being parsed."""
@@ -178,7 +180,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         """See uvicorn."""
         super().on_message_begin()
         output = HttpOutput(self.transport, self.flow.drain)
-        cast(Any, self.scope)["extensions"] = {EXTENSION: output, PEER: self._certificate}
+        cast(Any, self.scope)["extensions"] = {EXTENSION: output, PEER: self._certificate, INPUT_ENDED: self._ended}
         if not self._in_head:
             self._begun_at = self._now()
         self._called_back = self._in_head = True
@@ -331,6 +333,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
     def _answer_the_rest(self) -> bool:
         """The client may also have gone: a half-closed connection and a closed one look alike until something is
         written. One that closes its side of a stream with nothing left to read has gone."""
+        self._ended.set()
         running = self._running
         if running is None or running.response_complete or running.more_body:
             return False

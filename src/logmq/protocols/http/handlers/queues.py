@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -106,7 +107,7 @@ class QueuesAnswer(msgspec.Struct, frozen=True):
 class JobsQuery(DecodingQuery, frozen=True):
     """Which jobs to list."""
 
-    state: JobState
+    state: Annotated[JobState, Meta(description="ready, delayed, running or dead")]
     after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
@@ -244,15 +245,24 @@ async def list_jobs(request: Request) -> Response:
     after = _job_id(query.after, "after") if query.after else None
     jobs = await queues.jobs(*queue, query.state, after, query.limit)
     has_more = bool(jobs and await queues.jobs(*queue, query.state, jobs[-1].id, 1))
-    answers = [await _job_answer(request, job, view) for job in jobs]
+    records = await _records(context_of(request), queue[1], jobs, view)
+    answers = [_job_answer(job, records.get(job.id)) for job in jobs]
     return answer_json(JobPage(answers, answers[-1].id if has_more else None))
 
 
-async def _job_answer(request: Request, job: JobReport, view: RecordView) -> JobAnswer:
-    context, record = context_of(request), None
-    if job.record is not None:
-        topic = context.broker.topics.get(request.path_params["topic"])
-        (record,) = await answers_of(context, topic, job.id.partition, [job.record], view)
+async def _records(
+    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView
+) -> dict[JobId, RecordAnswer]:
+    """The messages of those jobs that still have one."""
+    found: dict[JobId, RecordAnswer] = {}
+    for partition, of_partition in groupby(jobs, lambda job: job.id.partition):
+        records = {job.id: job.record for job in of_partition if job.record is not None}
+        answers = await answers_of(context, context.broker.topics.get(topic), partition, list(records.values()), view)
+        found.update(zip(records, answers, strict=True))
+    return found
+
+
+def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     return JobAnswer(
         str(job.id),
         job.state,

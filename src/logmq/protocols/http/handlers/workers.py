@@ -29,7 +29,7 @@ from logmq.protocols.http.handlers.records import BYTES
 from logmq.protocols.http.problems import Fault, InvalidInput, ReceiptsRefused
 from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
 from logmq.protocols.http.requests.bodies import JSON, answer_json, body_of, json_of, query_of
-from logmq.protocols.http.requests.long_poll import wait_for_client
+from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
 
@@ -109,13 +109,15 @@ async def take_jobs(request: Request) -> Response:
         raise InvalidInput("this call has no body; put its options into the URL, as in ?count=10&timeout_ms=30000")
     session, taken = session_of(request), list[Taken]()
     worker, count = query.worker or session.address or "http", 1 if kind == BYTES else query.count
-    wanted = TakeRequest({topic: None}, worker, count, query.timeout_ms, query.lock_ms, query.bytes_max)
 
-    async def take() -> None:
+    async def take(wait_ms: int) -> None:
+        wanted = TakeRequest({topic: None}, worker, count, wait_ms, query.lock_ms, query.bytes_max)
         taken.extend(await take_for(context.broker, session, group, wanted))
 
     try:
-        await (wait_for_client(request, take()) if query.timeout_ms else take())
+        await take(0)
+        if not taken and query.timeout_ms:  # a client that closes its side has probably gone, so it waits no longer
+            await wait_for_client(request, take(query.timeout_ms), input_ended(request))
         response = _answer_value(taken) if kind == BYTES else await _answer_jobs(context, taken, view)
         if not await request.is_disconnected():
             taken.clear()

@@ -14,17 +14,25 @@ from starlette.types import Receive
 from logmq.errors import Unavailable
 from logmq.protocols.http.context import HttpContext, context_of
 
+INPUT_ENDED = "logmq.input_ended"
+"""The extension of the ASGI scope behind `input_ended`."""
+
 _GRACE_PERIOD_S = 0.25
 """Work that takes less is always finished, so that a stopping broker still answers ordinary requests."""
 
 
-async def wait_for_client(request: Request, waiting: Coroutine[Any, Any, Any]) -> bool:
-    """Run `waiting`; False if the client disconnects or the broker stops first. Raises: as `waiting`."""
+def input_ended(request: Request) -> asyncio.Event:
+    """Set as soon as the client has closed its side. It may still read, so a disconnect is reported only later."""
+    ended: asyncio.Event | None = request.scope.get("extensions", {}).get(INPUT_ENDED)
+    return ended or asyncio.Event()
+
+
+async def wait_for_client(request: Request, waiting: Coroutine[Any, Any, Any], *events: asyncio.Event) -> bool:
+    """Run `waiting`; False if the client disconnects, the broker stops or an event is set first. Raises: as it does."""
     work = asyncio.ensure_future(waiting)
-    ends = [
-        asyncio.ensure_future(each)
-        for each in (wait_for_disconnect(request.receive), context_of(request).stopping.wait())
-    ]
+    ends: list[asyncio.Future[Any]]
+    ends = [asyncio.ensure_future(event.wait()) for event in (context_of(request).stopping, *events)]
+    ends.append(asyncio.ensure_future(wait_for_disconnect(request.receive)))
     try:
         await asyncio.wait([work, *ends], return_when=asyncio.FIRST_COMPLETED)
         if not work.done():

@@ -100,7 +100,7 @@ class WorkerHandle:
                 _log.error("rejected %s: %s", hold, error)
                 self.submit(hold.decide(Outcome.REJECT, None, _reason(f"DecodeError: {error}")))
             return None
-        fields = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
+        fields: tuple[Any, ...] = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
         return kind(*fields)
 
     def next_in_stock(self, kind: type[J], codec: ValueCodec) -> J | None:
@@ -146,7 +146,8 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         hold, text = self._hold, _reason(reason)
         if hold.ack is not None and (hold.ack.outcome is not outcome or (hold.is_answered and hold.error is None)):
-            raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}")
+            why = ", since its worker was closed" if hold.is_given_up else ""
+            raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
         hold.is_awaited = checked(wait, bool, "wait")
         self._handle.submit(hold.decide(outcome, delay_ms, text))
         return wait

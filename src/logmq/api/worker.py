@@ -62,6 +62,8 @@ class Hold(Struct, eq=False):
     ack: Ack | None = None
     is_awaited: bool = False
     """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
+    is_given_up: bool = False
+    """Whether closing the worker has decided the outcome."""
     is_submitted: bool = False
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
@@ -305,6 +307,7 @@ class JobWorker:
         self.stop_soon()
         outcome = Outcome.RETRY if self.plan.topics else Outcome.RETURN
         for hold in list(self.held):
+            hold.is_given_up = hold.ack is None
             self.submit(hold.decide(outcome, 0, f"worker {self.plan.name} was closed before it finished the job"))
 
     async def close(self, *, is_hurried: bool = False) -> None:

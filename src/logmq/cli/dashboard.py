@@ -127,6 +127,9 @@ def _topic_rates(before: ListedTopic, now: ListedTopic, seconds: float) -> Topic
 
 
 def _group_rates(before: ListedGroup, now: ListedGroup, seconds: float) -> GroupRates:
+    if now.jobs is not None:  # jobs that are delayed or running are not behind
+        growth = _growth((before.jobs or now.jobs).ready, now.jobs.ready, seconds)
+        return GroupRates(now.name, "Queue", now.jobs.workers, now.jobs.ready, growth, lag_exact=now.lag_records_exact)
     lag, is_comparable = _lag_in_messages(now), before.lag_records_exact == now.lag_records_exact
     growth = _growth(_lag_in_messages(before), lag, seconds) if is_comparable else None
     growth_bytes = _growth(before.lag_bytes, now.lag_bytes, seconds)

@@ -158,4 +158,11 @@ def _since(transaction: TransactionDetails) -> tuple[str, str]:
     minutes, seconds = divmod(age_ms // 1000, 60)
     hours, minutes = divmod(minutes, 60)
     age = f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s" if minutes else f"{seconds}s"
-    return f"{datetime.fromtimestamp(began_ms / 1000):%Y-%m-%d %H:%M:%S}", age
+    return local_time(began_ms), age
+
+
+def local_time(time_ms: int | None) -> str:
+    """A time for a table, in the local time zone."""
+    if time_ms is None:
+        return "-"
+    return f"{datetime.fromtimestamp(min(max(time_ms, 0), _YEAR_10000_MS) / 1000):%Y-%m-%d %H:%M:%S}"

@@ -19,7 +19,15 @@ from logmq.client.errors import (
     ProtocolViolation,
     ServerError,
 )
-from logmq.client.replies import GroupOffset, GroupSummary, Message, PartitionSummary, SettingValue, TopicSummary
+from logmq.client.replies import (
+    GroupOffset,
+    GroupSummary,
+    Message,
+    PartitionSummary,
+    QueueSummary,
+    SettingValue,
+    TopicSummary,
+)
 from logmq.client.streams import MessageStream
 
 __all__ = [
@@ -38,6 +46,7 @@ __all__ = [
     "PartitionSummary",
     "ProduceError",
     "ProtocolViolation",
+    "QueueSummary",
     "ServerError",
     "SettingValue",
     "TopicDescription",

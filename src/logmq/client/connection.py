@@ -26,6 +26,7 @@ from logmq.client.replies import (
     Ok,
     PartitionSummary,
     Pong,
+    QueueSummary,
     ReadsLine,
     Reply,
     Secret,
@@ -82,6 +83,7 @@ class GroupDescription:
     summary: GroupSummary
     members: tuple[GroupMember, ...]
     offsets: tuple[GroupOffset, ...]
+    queues: tuple[QueueSummary, ...] = ()
 
 
 class Connection:
@@ -270,7 +272,8 @@ class Connection:
         if len(groups) != 1:
             raise unexpected(replies[0] if replies else EndOfLog())
         offsets = tuple(reply for reply in replies if isinstance(reply, GroupOffset))
-        return GroupDescription(groups[0], _members(replies), offsets)
+        queues = tuple(reply for reply in replies if isinstance(reply, QueueSummary))
+        return GroupDescription(groups[0], _members(replies), offsets, queues)
 
     async def forget(self, group: str) -> None:
         """Permanently delete a group and its committed offsets. The group must have no active members."""

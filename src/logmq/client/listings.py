@@ -30,6 +30,17 @@ class ListedTopic(msgspec.Struct, frozen=True, rename={"partitions": "partition_
     """None if the user may not see the topic's settings."""
 
 
+class ListedJobs(msgspec.Struct, frozen=True, rename={"workers": "worker_count", "problems": "problem_count"}):
+    """The sums over the queues of a group."""
+
+    ready: int
+    delayed: int
+    running: int
+    dead: int
+    workers: int
+    problems: int
+
+
 class ListedGroup(msgspec.Struct, frozen=True, rename={"name": "group", "members": "member_count"}):
     """A group in the list. `lag` adds up messages and bytes; it is all that brokers of earlier versions tell."""
 
@@ -43,6 +54,8 @@ class ListedGroup(msgspec.Struct, frozen=True, rename={"name": "group", "members
     """False if `lag_records` is only an upper bound."""
     lag_bytes: int | None = None
     """The unread bytes in its plain topics; None if it has no such topic."""
+    jobs: ListedJobs | None = None
+    """None unless the group works on queues."""
 
 
 class BrokerCounters(msgspec.Struct, frozen=True):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from logmq.embedded import broker as embedded
 from logmq.embedded.host import ProgramHost
+from logmq.testing import jobs
 from logmq.testing.faults import Faults, with_faults
 from logmq.testing.time import MovedClock, MovedLoop
 
@@ -27,6 +28,8 @@ class Broker(embedded.Broker):
         self._faults = Faults()
         self._clock = MovedClock()
         self._loop: MovedLoop | None = None
+        self._cut_off_workers: set[str] = set()
+        """Workers that were alive when an injected fault ended their connections."""
 
     def _new_host(self) -> ProgramHost:
         return ProgramHost(self._clock, partial(with_faults, faults=self._faults))
@@ -57,11 +60,17 @@ class Broker(embedded.Broker):
 
     def cut_connections(self) -> None:
         """Drop all client connections abruptly, as a network failure would. Clients can reconnect at once."""
+        self._note_workers()
         self._set(self._thread().started.clients.abort)
+
+    def _note_workers(self) -> None:
+        broker = self._thread().started.broker
+        self._set(lambda: self._cut_off_workers.update(jobs.connected_workers(broker)))
 
     def restart(self) -> None:
         """Stop the broker and start it again with the same port and data. This clears all injected faults."""
         port = self.port
+        self._note_workers()
         with self._starting:
             self._stop()
             self._config = replace(self._config, port=port)
@@ -73,7 +82,20 @@ class Broker(embedded.Broker):
 
         Timers that become due fire in the background: sessions and transactions time out, and the next retention check
         deletes expired messages. Your program's own clock does not change.
+
+        When it returns, the jobs whose delay or back-off has passed are ready. A running job stays with its worker if
+        that renews its locks by itself and is still connected, as with `Topic.jobs` and `logmq work`. Other locks
+        expire when their time has passed.
         """
-        self._thread()
+        running = self._thread()
         assert self._loop is not None
-        self._loop.move(seconds)
+        move = partial(self._loop.move, seconds)
+        running.call(jobs.move_time(running.started.broker, move, seconds, self._cut_off_workers))
+
+    def expire_locks(self) -> None:
+        """Take all running jobs away from their workers, as if those had died or lost their network for too long.
+
+        Each job has then failed one attempt, and waits for the group's back-off. Its worker gets `LockLost`.
+        """
+        running = self._thread()
+        running.call(jobs.expire_locks(running.started.broker))

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import PATH, CountParameter, OutputFormat, format_option
@@ -21,13 +22,14 @@ from logmq.cli.storage_options import DATA_DIR
 from logmq.cli.terminal import print_table
 from logmq.errors import LogMQError, RequestError
 from logmq.limits import DECOMPRESSED_SIZE_MAX
+from logmq.model import QUEUES_TOPIC
 from logmq.records import batches, frames
 from logmq.records.markers import is_commit
 from logmq.records.records import decode
 from logmq.storage.local import checkpoint
 from logmq.storage.local.index import salvage_entries
 from logmq.storage.local.journal import HEADER_SIZE, decode_header, find_record
-from logmq.storage.local.names import CHECKPOINT, DATE, parse_journal, parse_segment
+from logmq.storage.local.names import CHECKPOINT, DATE, SegmentName, parse_journal, parse_segment
 from logmq.storage.transactions import LogTransactions
 
 Row = dict[str, Any]
@@ -47,6 +49,7 @@ class FileKind:
 
 LOG = FileKind("segment", ("offset", "length", "payload"))
 BATCHES = FileKind("segment", ("offset", "timestamp_ms", "key", "value", "headers", "batch", "producer"))
+QUEUE_ROWS = FileKind("segment", ("offset", "change", "queue", "fields"))
 INDEX = FileKind("index", ("number", "offset", "position", "timestamp_ms", "crc32c"))
 JOURNAL = FileKind(
     "journal", ("commit", "synced", "timestamp_ms", "log_id", "kind", "position", "first_offset", "size")
@@ -86,16 +89,22 @@ def _open(path: Path) -> tuple[FileKind, Iterator[Row]]:
         return DIRECTORY, _directory(path)
     segment = parse_segment(path.name)
     if segment is not None:
-        if segment.kind == "index":
-            return INDEX, _entries(path)
-        if _holds_batches(path, segment.base_offset):
-            return BATCHES, _records(path)
-        return LOG, _frames(path, segment.base_offset)
+        return _open_segment(path, segment)
     if parse_journal(path.name) is not None:
         return JOURNAL, _commits(path)
     if path.name == CHECKPOINT:
         return CHECKPOINT_KIND, _checkpoint(path)
     raise RequestError(f"{path} is not a file that LogMQ writes: try a .log, an .index, journal.1 or checkpoint")
+
+
+def _open_segment(path: Path, segment: SegmentName) -> tuple[FileKind, Iterator[Row]]:
+    if segment.kind == "index":
+        return INDEX, _entries(path)
+    if _holds_batches(path, segment.base_offset):
+        return BATCHES, _records(path)
+    if segment.stored.topic == QUEUES_TOPIC:
+        return QUEUE_ROWS, map(_queue_row, _frames(path, segment.base_offset))
+    return LOG, _frames(path, segment.base_offset)
 
 
 def _directory(path: Path) -> Iterator[Row]:
@@ -124,6 +133,37 @@ def _frames(path: Path, base_offset: int) -> Iterator[Row]:
             data, offset = data[end:], offset + end
         if data:
             yield {"offset": offset, "length": len(data), "payload": "(not a whole frame)", "damaged": True}
+
+
+def _queue_row(frame: Row) -> Row:
+    """A frame of `__share_group_state` as the change that it stores. A `Created` row gives a queue its number."""
+    from logmq.broker.queues.state_log import decode_row  # noqa: PLC0415 - other files do not need the broker
+
+    unreadable = {"offset": frame["offset"], "change": "?", "queue": "", "damaged": True}
+    if "damaged" in frame:
+        return {**unreadable, "fields": frame["payload"]}
+    try:
+        change = decode_row(frame["payload"].fields[0][1])
+        fields = _readable(change)
+    except ValueError as error:
+        return {**unreadable, "fields": f"({error})"}
+    queue = fields.pop("queue", "")
+    return {"offset": frame["offset"], "change": type(change).__name__, "queue": queue, "fields": fields}
+
+
+def _readable(value: Any) -> Any:
+    """A part of a queue's row as JSON values. Packed jobs become lists of an offset, a value and the attempts."""
+    from logmq.broker.queues.job_list import Columns  # noqa: PLC0415
+
+    if isinstance(value, bytes):
+        return list(map(list, Columns.unpack(value).entries()))
+    if isinstance(value, msgspec.Struct):
+        return _readable(msgspec.structs.asdict(value))
+    if hasattr(value, "_asdict"):
+        return _readable(value._asdict())
+    if isinstance(value, dict):
+        return {_text_of(key, None) if isinstance(key, bytes) else key: _readable(one) for key, one in value.items()}
+    return value
 
 
 def _holds_batches(path: Path, base_offset: int) -> bool:
@@ -222,6 +262,9 @@ def _preview(field: bytes | None) -> Shown:
 def _cell(value: object) -> str | int:
     if isinstance(value, Shown):
         return value.text(_PREVIEW_SIZE)
+    if isinstance(value, dict):
+        fields = [(f"{name}=", msgspec.json.encode(one)) for name, one in value.items()]
+        return Shown(fields).text(3 * _PREVIEW_SIZE)
     return value if isinstance(value, int) else str(value)
 
 

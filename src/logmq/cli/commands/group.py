@@ -1,4 +1,4 @@
-"""`logmq group list|describe|seek|delete`."""
+"""`logmq group list|describe|seek|delete`. group_queues.py has the subcommands for queues."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import asdict
 from itertools import groupby
 from typing import Any
-from urllib.parse import quote
 
 import click
 import msgspec
 
+from logmq.cli import group_queues
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import Target, server_option, target_argument
+from logmq.cli.broker_options import Target, TopicName, server_option, target_argument
 from logmq.cli.details import (
     GroupDetails,
     OffsetDetails,
@@ -24,23 +25,23 @@ from logmq.cli.details import (
     print_transactions,
     request,
 )
+from logmq.cli.group_queues import STATES, group_argument, group_path, print_json
 from logmq.cli.interrupts import run
 from logmq.cli.options import OutputFormat, ask_to_delete, format_option, yes_option
 from logmq.cli.terminal import Cell, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.connection import CONNECT_TIMEOUT_S, GroupDescription
+from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import ListedGroup, NoListing, listed_groups
 from logmq.client.replies import PartitionSummary
 from logmq.model import TopicPartition
 
-_group = click.argument("name", metavar="GROUP", help="The group's name.")
-
 
 @click.group(cls=CommandGroup)
 def group() -> None:
-    """List, describe and delete consumer groups, and set offsets."""
+    """Inspect and manage consumer groups and their queues."""
 
 
 @group.command("list")
@@ -50,14 +51,28 @@ def list_groups(server: Address, output: OutputFormat) -> None:
     """List the groups."""
     groups = _listed(server)
     if output is OutputFormat.JSON:
-        _print_json(groups)
+        print_json(groups)
     elif groups:
-        rows = [
-            [one["name"], one["state"], one["members"], *([_lag_text(one)] if "lag" in one else [])] for one in groups
-        ]
-        print_table(["GROUP", "STATE", "MEMBERS", "LAG"][: len(rows[0])], rows)
+        _print_groups(groups)
     else:
         click.echo("there are no groups yet; a group is created by its first member or offset commit", err=True)
+
+
+def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
+    """Print a table of the groups that read logs, and one of those that work on queues."""
+    readers = [
+        [one["name"], one["state"], one["members"], *([_lag_text(one)] if "lag" in one else [])]
+        for one in groups
+        if "jobs" not in one
+    ]
+    counts = (*STATES, "workers", "problems")
+    workers = [[one["name"], *map(one["jobs"].get, counts)] for one in groups if "jobs" in one]
+    if readers:
+        print_table(["GROUP", "STATE", "MEMBERS", "LAG"][: len(readers[0])], readers)
+    if readers and workers:
+        click.echo()
+    if workers:
+        print_table(["GROUP", *map(str.upper, counts)], workers)
 
 
 def _listed(server: Address) -> list[dict[str, Any]]:
@@ -70,6 +85,7 @@ def _listed(server: Address) -> list[dict[str, Any]]:
     try:
         return [
             {"name": each.name, "state": each.state, "members": each.members, "lag": each.lag, **_lag_json(each)}
+            | ({} if each.jobs is None else {"jobs": msgspec.structs.asdict(each.jobs)})
             for each in run(listed())
         ]
     except NoListing:
@@ -78,31 +94,54 @@ def _listed(server: Address) -> list[dict[str, Any]]:
 
 
 @group.command()
-@_group
+@group_argument
 @server_option
 @format_option
 def describe(name: str, server: Address, output: OutputFormat) -> None:
-    """Show a group's members, committed offsets and lag."""
+    """Show a group's members, offsets and lag, or its queues."""
     with Client(server) as client:
         description = client.group(name)
     details = group_details(server, name)
+    if description.queues:
+        _describe_queues(server, description, output, has_http=details is not None)
+        return
     if output is OutputFormat.JSON:
-        _print_json(_description_json(description) | ({} if details is None else _details_json(details)))
+        print_json(_description_json(description) | ({} if details is None else _details_json(details)))
     else:
         _print_description(description, details)
     if details is not None and details.damage is not None:
         click.echo(f"committed offsets may be lost or outdated, because {details.damage}", err=True)
 
 
+def _describe_queues(server: Address, description: GroupDescription, output: OutputFormat, *, has_http: bool) -> None:
+    """Without HTTP, only the counts are known."""
+    name = description.summary.name
+    unknown = dict.fromkeys(["oldest_ready_ms", "next_due_ms", "dead_letter_topic"]) | {"workers": (), "problems": ()}
+    queues = group_queues.queues_of(server, name) if has_http else [asdict(one) | unknown for one in description.queues]
+    if output is OutputFormat.JSON:
+        print_json(_description_json(description) | {"queues": queues})
+        return
+    click.echo(f"group {name}, queues: {len(queues)}\n")
+    group_queues.print_queues(queues)
+    if description.members:
+        click.echo()
+        _print_members(description)
+
+
+for command in (group_queues.jobs, group_queues.retry, group_queues.cancel, group_queues.settings):
+    group.add_command(command)
+
+
 @group.command()
-@_group
+@group_argument
 @target_argument
 @click.argument("offset", help="A number, earliest or latest.")
 @server_option
 def seek(name: str, target: Target, offset: str, server: Address) -> None:
     """Set a group's committed offsets.
 
-    The group must have no active members. All partitions of the topic are moved, unless you name one.
+    The group must have no active members. All partitions of the topic are moved, unless you name one. In a queue,
+    the messages before the offset count as done, and the others become new jobs.
     """
     if offset not in {"earliest", "latest"} and not (offset.isascii() and offset.isdigit()):
         raise click.UsageError(f"{offset!r} is not an offset: use a number, earliest or latest")
@@ -111,7 +150,8 @@ def seek(name: str, target: Target, offset: str, server: Address) -> None:
         if not partitions:
             raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
         offsets = {one.index: _offset(target.topic, one, offset) for one in partitions}
-        if len(offsets) == 1 or not _commit_together(server, name, target.topic, offsets):
+        is_simple = len(offsets) == 1 and not _has_queues(client, name)
+        if is_simple or not _commit_together(server, name, target.topic, offsets):
             for index, number in offsets.items():
                 client.commit(name, target.topic, number, partition=index)
     for index, number in offsets.items():
@@ -119,16 +159,27 @@ def seek(name: str, target: Target, offset: str, server: Address) -> None:
 
 
 @group.command()
-@_group
+@group_argument
+@click.option("topic", "--queue", type=TopicName(), help="Delete only the group's queue for this topic.")
 @yes_option
 @server_option
-def delete(name: str, yes: bool, server: Address) -> None:
-    """Delete an inactive group and its committed offsets."""
+def delete(name: str, topic: str | None, yes: bool, server: Address) -> None:
+    """Delete an inactive group and its committed offsets or queues."""
+    what = f"group {name}" if topic is None else f"the queue of group {name} for {topic}"
     if not yes:
-        ask_to_delete(f"group {name} and its committed offsets")
-    with Client(server) as client:
-        client.forget(name)
-    click.echo(f"deleted group {name}", err=True)
+        ask_to_delete(what if topic else f"{what} and its committed offsets or queues")
+    if topic is None:
+        with Client(server) as client:
+            client.forget(name)
+    else:
+        request(server, f"{group_path(name)}/queues/{topic}", "DELETE")
+    click.echo(f"deleted {what}", err=True)
+
+
+def _has_queues(client: Client, name: str) -> bool:
+    with suppress(ServerError):  # the group is new, or may not be described
+        return bool(client.group(name).queues)
+    return False
 
 
 def _offset(topic: str, partition: PartitionSummary, text: str) -> int:
@@ -146,7 +197,7 @@ def _commit_together(server: Address, name: str, topic: str, offsets: Mapping[in
     """Commit the offsets of several partitions, all or none. Returns False if the port has no HTTP to do that."""
     body = {"offsets": [{"topic": topic, "partition": index, "offset": offset} for index, offset in offsets.items()]}
     with suppress(NoListing):
-        request(server, f"/groups/{quote(name, safe='')}/offsets", "PUT", json.dumps(body).encode())
+        request(server, f"{group_path(name)}/offsets", "PUT", json.dumps(body).encode())
         return True
     return False
 
@@ -171,8 +222,7 @@ def _print_description(description: GroupDescription, details: GroupDetails | No
     lag = "" if details is None else f", lag: {_lag_text(_lag_json(details))}"
     click.echo(f"group {summary.name}, {summary.state}, members: {summary.member_count}{lag}\n")
     if description.members:
-        members = [(one.client_id, one.host, shown(one.partitions), one.member_id) for one in description.members]
-        print_table(["CLIENT", "HOST", "READS", "MEMBER"], members)
+        _print_members(description)
         click.echo()
     transactions = [] if details is None else details.open_transactions
     headers = ["TOPIC", "PARTITION", "OFFSET", end_header(transactions), "LAG"]
@@ -184,6 +234,11 @@ def _print_description(description: GroupDescription, details: GroupDetails | No
         rows = [_offset_row(each) for each in details.offsets]
     print_table(headers, rows, exact=headers[2:4])
     print_transactions(transactions)
+
+
+def _print_members(description: GroupDescription) -> None:
+    members = [(one.client_id, one.host, shown(one.partitions), one.member_id) for one in description.members]
+    print_table(["CLIENT", "HOST", "READS", "MEMBER"], members)
 
 
 def _offset_row(each: OffsetDetails) -> Sequence[Cell]:
@@ -255,7 +310,3 @@ def _details_json(details: GroupDetails) -> dict[str, object]:
         **_lag_json(details),
         "open_transactions": msgspec.to_builtins(details.open_transactions),
     }
-
-
-def _print_json(document: object) -> None:
-    click.echo(json.dumps(document, indent=2))

@@ -6,8 +6,9 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 import click
@@ -16,7 +17,7 @@ from logmq.cli.broker_options import Target, server_option, target_argument
 from logmq.cli.csv_table import CsvOptions, CsvTable
 from logmq.cli.input_file import AUTO, BYTES, InputFile, LineChunk, TextLines, UnusableInput
 from logmq.cli.new_records import Recipe, RecordSender, is_exported_record
-from logmq.cli.options import CountParameter, MessageFormat, NameAndValue, OneOf, Separator
+from logmq.cli.options import CountParameter, MessageFormat, NameAndValue, OneOf, Quantity, Separator, parse_seconds
 from logmq.cli.terminal import ProgressListener, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -28,6 +29,19 @@ _FORMATS = {
     **dict.fromkeys((".jsonl", ".ndjson", ".json"), MessageFormat.JSONL),
 }
 """The format of a file by its extension."""
+
+
+class DueTime(click.ParamType[int, str]):
+    """A date with or without a time, in milliseconds since 1970. Without a time zone it is local."""
+
+    name = "time"
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse the value. Raises: BadParameter."""
+        with suppress(ValueError, OverflowError, OSError):  # years that the system does not know
+            if not value.isdigit():
+                return round(datetime.fromisoformat(value).timestamp() * 1000)
+        raise click.BadParameter(f"{value!r} is not a time such as 2030-01-31T09:00; for a duration, use --delay")
 
 
 @click.command()
@@ -55,6 +69,14 @@ _FORMATS = {
     multiple=True,
     help="Header for every message; can be repeated.",
 )
+@click.option(
+    "delay_ms",
+    "--delay",
+    type=Quantity("time", parse_seconds, "90s, 10m or 7d"),
+    help="Let queues hand out the messages only after this time, such as 10m.",
+)
+@click.option("due_ms", "--due", type=DueTime(), help="The same for a local time, such as 2030-01-31T09:00.")
+@click.option("--dedup-id", metavar="ID", help="Let queues skip the message if a recent one had this id.")
 @click.option("--spread", is_flag=True, help="Use all partitions: by key, or round-robin without one.")
 @click.option(
     "--encoding", metavar="NAME", default=AUTO, help="Encoding of the input, such as cp1252; bytes leaves it unchanged."
@@ -78,6 +100,9 @@ def produce(
     key_field: str | None,
     key_separator: str | None,
     headers: tuple[tuple[str, str], ...],
+    delay_ms: int | None,
+    due_ms: int | None,
+    dedup_id: str | None,
     spread: bool,
     encoding: str,
     delimiter: str | None,
@@ -101,7 +126,7 @@ def produce(
     recipe = Recipe(
         form or _default_format(file, table, key_field, key_separator),
         None if key is None else os.fsencode(key),
-        headers,
+        headers + _job_headers(delay_ms, due_ms, dedup_id, is_single=message is not None),
         None if key_separator is None else os.fsencode(key_separator),
         target.index,
         spread,
@@ -121,6 +146,22 @@ def produce(
             job.store_lines(source, is_format_guessed=form is None)
 
 
+def _job_headers(
+    delay_ms: int | None, due_ms: int | None, dedup_id: str | None, *, is_single: bool
+) -> tuple[tuple[str, str], ...]:
+    """The headers for the options that concern queues. Raises: click.UsageError."""
+    if delay_ms is None and due_ms is None and dedup_id is None:
+        return ()
+    from logmq.records.job_headers import DEDUP_ID, DELAY, DUE  # noqa: PLC0415 - it loads the settings
+
+    if delay_ms is not None and due_ms is not None:
+        raise click.UsageError("use either --delay or --due, not both")
+    if dedup_id is not None and not is_single:
+        raise click.UsageError("--dedup-id needs a MESSAGE: with one id for all lines, only one would be a job")
+    values = {DELAY: None if delay_ms is None else f"{delay_ms}ms", DUE: due_ms, DEDUP_ID: dedup_id}
+    return tuple([(name, str(value)) for name, value in values.items() if value is not None])
+
+
 def _default_format(
     file: str | None, table: CsvOptions, key_field: str | None, key_separator: str | None
 ) -> MessageFormat:
@@ -137,7 +178,7 @@ def _check(recipe: Recipe) -> None:
     key_options = [each for each in (recipe.key, recipe.key_separator, recipe.key_field) if each is not None]
     if recipe.form is MessageFormat.JSON and (key_options or recipe.headers):
         raise click.UsageError(
-            "with --format json, keys and headers are fields of each line; for plain values, use --format jsonl"
+            "with --format json, keys, headers and delays are fields of each line; for plain values, use --format jsonl"
         )
     if len(key_options) > 1:
         raise click.UsageError("use only one of --key, --key-field and --key-separator")

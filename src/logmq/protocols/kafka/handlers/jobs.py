@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
 from logmq.errors import LogMQError, NotAuthorized
+from logmq.limits import WORKER_NAME_SIZE_MAX
 from logmq.peers.failures import failure_of
 from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.api import OWN_APIS
@@ -19,6 +20,7 @@ from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 
+_WORKERS_NOTED_MAX = 100
 _DECODER = msgspec.msgpack.Decoder(JobsRequest)
 _ENCODER = msgspec.msgpack.Encoder()
 
@@ -66,6 +68,8 @@ def _request(frame: Frame) -> JobsRequest:
 async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
     require_work(context.access, group, request.topics)
     queues, bucket = context.broker.queues, context.session.rates.fetch
+    if len(context.job_workers) < _WORKERS_NOTED_MAX and len(request.worker) <= WORKER_NAME_SIZE_MAX:
+        context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
     taken = await queues.take(group, replace(request, is_kafka=False) if request.is_kafka else request)

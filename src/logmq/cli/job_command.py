@@ -1,0 +1,119 @@
+"""Runs the command of `logmq work` for one job: the value on standard input, the other facts in its environment.
+
+The command gets a session of its own. So Ctrl-C in the terminal does not interrupt it, and a signal from the worker
+reaches everything that it has started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from subprocess import PIPE
+from typing import TYPE_CHECKING, NamedTuple
+
+from logmq.cli.terminal import visible_text
+from logmq.limits import KIB
+
+if TYPE_CHECKING:
+    from logmq.api.job_handles import HeldJob
+
+_PREFIX = "LOGMQ_JOB_"
+_VARIABLE_SIZE_MAX = 64 * KIB
+"""Linux refuses to start a program with a variable of more than 128 KiB."""
+_TAIL_SIZE = 1_000
+"""Bytes at the end of standard error that become part of the reason for a failure."""
+_LAST_OUTPUT_S = 0.5
+"""How long to read on after the command has exited. A process that it left behind may keep the pipe open."""
+KILL_AFTER_S = 5.0
+
+
+class Result(NamedTuple):
+    """How a command ended. A negative `code` is the signal that killed it."""
+
+    code: int
+    was_stopped: bool
+    error_output: str
+
+    def __str__(self) -> str:
+        if self.code >= 0:
+            return f"exit code {self.code}"
+        return f"killed by signal {-self.code} ({signal.strsignal(-self.code)})"
+
+
+def environment_of(job: HeldJob[bytes], group: str) -> tuple[dict[str, str], list[str]]:
+    """The command's environment, and the names of the variables that were left out because they cannot be passed."""
+    facts = {
+        "ID": job.id,
+        "TOPIC": job.topic,
+        "GROUP": group,
+        "ATTEMPT": str(job.attempt),
+        "MAX_ATTEMPTS": str(job.max_attempts),
+        "HEADERS": json.dumps(job.headers),
+    }
+    if job.raw_key is not None:
+        facts["KEY"] = os.fsdecode(job.raw_key)
+    unusable = [name for name, text in facts.items() if "\0" in text or len(os.fsencode(text)) > _VARIABLE_SIZE_MAX]
+    inherited = {name: text for name, text in os.environ.items() if not name.startswith(_PREFIX)}
+    own = {_PREFIX + name: text for name, text in facts.items() if name not in unusable}
+    return inherited | own, [_PREFIX + name for name in unusable]
+
+
+class _Process(asyncio.SubprocessProtocol):
+    """Passes standard error on, and keeps its end."""
+
+    def __init__(self) -> None:
+        loop = asyncio.get_running_loop()
+        self.exited: asyncio.Future[None] = loop.create_future()
+        self.silent: asyncio.Future[None] = loop.create_future()
+        self.tail = b""
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        self.tail = (self.tail + data)[-_TAIL_SIZE:]
+        with suppress(OSError):
+            sys.stderr.buffer.write(data)
+            sys.stderr.buffer.flush()
+
+    def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
+        if fd == 2:
+            self.silent.set_result(None)
+
+    def process_exited(self) -> None:
+        self.exited.set_result(None)
+
+
+async def run_command(
+    command: Sequence[str], data: bytes, environment: dict[str, str], limit_s: float | None, stop: asyncio.Future[None]
+) -> Result:
+    """Run a command until it exits, `limit_s` has passed, or `stop` is done. Raises: OSError: it cannot be started."""
+    transport, process = await asyncio.get_running_loop().subprocess_exec(
+        _Process, *command, stdin=PIPE, stdout=None, stderr=PIPE, env=environment, start_new_session=True
+    )
+    stdin = transport.get_pipe_transport(0)
+    assert isinstance(stdin, asyncio.WriteTransport)
+    try:
+        stdin.write(data)
+        stdin.close()
+        await asyncio.wait([process.exited, stop], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
+        if was_stopped := not process.exited.done():
+            await _terminate(transport.get_pid(), process.exited)
+        await asyncio.wait([process.silent], timeout=_LAST_OUTPUT_S)
+    finally:
+        if stdin.get_write_buffer_size():
+            stdin.abort()
+        transport.close()
+    code = transport.get_returncode()
+    assert code is not None
+    return Result(code, was_stopped, visible_text(process.tail.decode(errors="replace").strip()))
+
+
+async def _terminate(group_id: int, exited: asyncio.Future[None]) -> None:
+    """End a process group with SIGTERM, and whatever is left of it with SIGKILL."""
+    for number, wait_s in ((signal.SIGTERM, KILL_AFTER_S), (signal.SIGKILL, None)):
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(group_id, number)
+        await asyncio.wait([exited], timeout=wait_s)

@@ -1,0 +1,52 @@
+"""What moving time means for queues.
+
+A worker of the Python API renews its locks by its own clock, which does not move. Had the time really passed, it would
+have renewed them, so their ends move along with the broker's clock. The locks of all other workers expire.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from typing import cast
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.jobs import Outcome
+
+
+def connected_workers(broker: BrokerCore) -> set[str]:
+    """The names of the Python API's workers that have a connection to the broker."""
+    connections = cast(Iterable[object], broker.metrics.connections.open.get("kafka", ()))
+    return {name for connection in connections for name in getattr(connection, "job_workers", ())}
+
+
+async def move_time(broker: BrokerCore, move: Callable[[], None], seconds: float, alive: Collection[str]) -> None:
+    """Call `move`, and return when all queues have caught up. The workers that are `alive` keep their locks."""
+    if not len(broker.queue_registry):
+        move()
+        return
+    await _catch_up(broker)  # messages that were sent before the move are read by the old time
+    alive = {*alive, *connected_workers(broker)}
+    for coordinator in broker.queues.coordinators.all().values():
+        for lock in [lock for served in coordinator for lock in served.queue.state.locks()]:
+            if lock.worker in alive:
+                lock.expires_s += seconds
+    move()
+    await _catch_up(broker)
+
+
+async def expire_locks(broker: BrokerCore) -> None:
+    """End the locks of all running jobs, each with a failed attempt."""
+    for group in list(broker.queue_registry):
+        reports = await broker.queues.reports(group)
+        for name in {worker.name for report in reports for worker in report.workers}:
+            await broker.queues.release_worker(group, name, Outcome.RETRY)
+    if len(broker.queue_registry):
+        await _catch_up(broker)
+
+
+async def _catch_up(broker: BrokerCore) -> None:
+    """Let every queue read its topic, expire its locks, make due jobs ready, and store its dead letters."""
+    for group in list(broker.queue_registry):
+        await broker.queues.reports(group)
+    for served in [one for coordinator in broker.queues.coordinators.all().values() for one in coordinator]:
+        await served.dead_letters.wait()

@@ -1,0 +1,222 @@
+"""Workers of the Python API when time moves, locks expire, and connections or brokers go away."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.integration.python.logs import opened, until
+from tests.integration.python.test_jobs import counts, filled
+
+import logmq
+from logmq.api.kafka.job_links import JobLinks
+from logmq.client.errors import ConnectionLost
+from logmq.testing import Broker
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture(params=["Client", "AsyncClient"])
+def log(request: pytest.FixtureRequest, broker: Broker) -> Iterator[Any]:
+    with opened(request.param, broker, broker.address) as log:
+        yield log
+
+
+# -- moved time --------------------------------------------------------------------------------------------------------
+
+
+def test_the_example_in_the_manual(broker: Broker) -> None:
+    page = (Path(__file__).parents[3] / "docs" / "embedded.md").read_text()
+    names: dict[str, Any] = {}
+    exec(re.search(r"### Testing jobs.*?```python\n(.*?)```", page, re.DOTALL)[1], names)
+    names["test_a_failed_reminder_is_retried"](broker)
+
+
+def test_back_off_and_the_deduplication_window_follow_moved_time(broker: Broker, name: str) -> None:
+    topic, queue = filled(broker, name, backoff=1000, max_attempts=2)
+    topic.send(b"a", dedup_id="x")
+    next(topic.jobs(name)).retry()
+    broker.move_time(700)
+    assert counts(queue) == (0, 1, 0, 0)
+    broker.move_time(300)
+    next(topic.jobs(name, timeout=0)).retry()
+    topic.send(b"b", dedup_id="x")
+    assert counts(queue) == (1, 0, 0, 1)
+
+
+def test_a_live_worker_keeps_its_job_however_far_time_moves(log: Any, broker: Broker, name: str) -> None:
+    """Also after its connections were cut. A worker that renews nothing loses its job."""
+    topic, queue = filled(log, name, b"a", b"b")
+    job = next(topic.jobs(name, name=name))
+    with socket.create_connection(("127.0.0.1", broker.port)) as text:
+        text.sendall(f"TAKE {name} {name}\n".encode())
+        assert text.recv(100).startswith(b"JOB")
+        broker.move_time(86_400)
+        assert counts(queue) == (1, 0, 1, 0)
+    broker.cut_connections()
+    broker.move_time(86_400)
+    job.done()
+
+
+def test_a_waiting_loop_outlasts_moved_time(log: Any, broker: Broker, name: str) -> None:
+    topic, queue = filled(log, name)
+    topic.send(b"a", delay=7200)
+    with ThreadPoolExecutor(1) as pool:
+        taking = pool.submit(next, topic.jobs(name, timeout=60))
+        until(lambda: queue.info().workers)
+        broker.move_time(3600)
+        broker.move_time(3600)
+        taking.result().done()
+
+
+# -- lost locks --------------------------------------------------------------------------------------------------------
+
+
+def test_acknowledging_too_late(log: Any, broker: Broker, name: str, caplog: Any) -> None:
+    """While the job waits, while another worker holds it, and after that has finished it. A block only logs this."""
+    topic, queue = filled(log, name, b"a", b"b", b"c", b"d", backoff=0)
+    a, b, c, d = topic.jobs(name, timeout=0)
+    broker.expire_locks()
+    with pytest.raises(logmq.LockLost, match="waiting for its next attempt"):
+        a.done()
+    again = list(topic.jobs(name, timeout=0))
+    with pytest.raises(logmq.LockLost, match="handed out again"):
+        b.reject()
+    with d:
+        pass
+    assert "the lock on job 0-3" in caplog.text
+    assert counts(queue) == (0, 0, 4, 0)
+    for job in again:
+        job.done()
+    with pytest.raises(logmq.JobFinished):
+        c.done()
+
+
+def test_a_prefetched_job_whose_lock_was_lost_is_not_started(broker: Broker, name: str, caplog: Any) -> None:
+    topic, _ = filled(broker, name, b"a", b"b", backoff=3600)
+    jobs = topic.jobs(name, prefetch=2, lock_time=1, timeout=0)
+    next(jobs).done()
+    broker.expire_locks()
+    until(lambda: "cannot renew a lock" in caplog.text)
+    assert list(jobs) == []
+
+
+def test_a_worker_that_is_killed_with_500_jobs(broker: Broker, name: str) -> None:
+    topic, queue = filled(broker, name, *[b"x"] * 500)
+    program = f"""import logmq, sys
+jobs = logmq.Client({broker.address!r}).worker({name!r}, [{name!r}]).take(500)
+print(len(jobs), flush=True)
+sys.stdin.read()"""
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"500\n"
+        broker.move_time(60)
+        assert counts(queue) == (0, 0, 500, 0)
+        process.send_signal(signal.SIGKILL)
+    counts(queue)  # by its answer, the broker has noticed the end of the connection
+    broker.move_time(60)
+    with broker.worker(name, [topic]) as worker:
+        assert [job.attempt for job in worker.take(1000, timeout=0)] == [2] * 500
+
+
+# -- lost connections and brokers --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("outcome", ["done", "reject"])
+def test_an_acknowledgement_whose_answer_is_lost_succeeds(
+    broker: Broker, name: str, outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    topic, queue = filled(broker, name, b"a")
+    job, ask = next(topic.jobs(name)), JobLinks.ask
+
+    async def lose_the_answer(*arguments: Any) -> None:
+        monkeypatch.undo()
+        await ask(*arguments)
+        raise ConnectionLost("the answer is lost")
+
+    monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
+    getattr(job, outcome)()
+    assert counts(queue) == (0, 0, 0, int(outcome == "reject"))
+
+
+def test_workers_carry_on_after_a_restart(log: Any, broker: Broker, name: str) -> None:
+    topic, queue = filled(log, name, b"held")
+    jobs = topic.jobs(name)
+    held = next(jobs)
+    with ThreadPoolExecutor(1) as pool:
+        taking = pool.submit(next, jobs)
+        broker.restart()
+        topic.send(b"later")
+        later = taking.result()
+    assert (later.value, counts(queue)) == (b"later", (0, 0, 2, 0))
+    held.done()
+    later.done()
+
+
+def test_an_outage_longer_than_the_timeout(tmp_path: Path, caplog: Any) -> None:
+    """A loop with a timeout raises, one without waits, and an acknowledgement still arrives."""
+    with Broker(tmp_path) as first:
+        port = first.port
+        topic, _ = filled(first, "t", b"held")
+        log = logmq.Client(first.address, timeout=0.3)
+        jobs = log.topic("t").jobs("t")
+        held = next(jobs)
+    with log, ThreadPoolExecutor(1) as pool:
+        taking = pool.submit(next, jobs)
+        with pytest.raises(logmq.TimedOut):
+            next(log.topic("t").jobs("t", timeout=0))
+        with held:
+            pass
+        assert "cannot acknowledge job 0-0 of topic t within 0.3 s" in caplog.text
+        with Broker(tmp_path, port=port) as second:
+            topic = second.topic("t")
+            topic.send(b"later")
+            taking.result().done(wait=False)
+            until(lambda: counts(second.queue("t", "t")) == (0, 0, 0, 0))
+
+
+def test_closing_the_client_retries_a_started_job_and_releases_the_others(broker: Broker, name: str) -> None:
+    _, queue = filled(broker, name, b"a", b"b")
+    with logmq.Client(broker.address) as log:
+        jobs = log.topic(name).jobs(name, prefetch=2)
+        job = next(jobs)
+    assert [one.attempts for one in queue.list_jobs("ready")] == [1, 0]
+    with pytest.raises(logmq.JobFinished, match="its worker was closed"):
+        job.done()
+
+
+def test_cancelled_tasks_keep_no_jobs(broker: Broker, name: str) -> None:
+    """One is cancelled while it waits, and one in its block, by the end of `asyncio.run`."""
+    topic, queue = filled(broker, name)
+    log = logmq.AsyncClient(broker.address)
+
+    async def work(started: asyncio.Event) -> None:
+        async for job in log.topic(name).jobs(name):
+            async with job:
+                started.set()
+                await asyncio.Event().wait()
+
+    async def main() -> None:
+        jobs = log.topic(name).jobs(name)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(jobs), 0.05)
+        topic.send(b"a")
+        started = asyncio.Event()
+        working = asyncio.create_task(work(started))
+        await started.wait()
+        assert not working.done()
+
+    asyncio.run(main())
+    assert [(one.message.value, one.attempts) for one in queue.list_jobs("ready")] == [(b"a", 1)]

@@ -1,0 +1,232 @@
+"""`logmq work` with real commands, and what the other commands show and do for queues."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from tests.integration.python.logs import until
+from tests.integration.python.test_jobs import counts, filled
+from tests.unit.cli.logmq_command import logmq
+
+from logmq.testing import Broker
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Broker, Path]]:
+    directory = tmp_path_factory.mktemp("queues")
+    with Broker(directory, sync="never") as broker:
+        yield broker, directory
+
+
+@pytest.fixture
+def log(running: tuple[Broker, Path], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Broker:
+    monkeypatch.setenv("LOGMQ_SERVER", running[0].address)
+    monkeypatch.chdir(tmp_path)
+    return running[0]
+
+
+@pytest.fixture
+def name() -> str:
+    return f"t{uuid4().hex[:8]}"
+
+
+def work(name: str, script: str, *options: str) -> int:
+    """Run a shell script for each job that is ready."""
+    return logmq("work", name, "--group", name, "--idle-timeout", "0", *options, "--", "sh", "-c", script)
+
+
+# -- logmq work --------------------------------------------------------------------------------------------------------
+
+
+def test_the_exit_code_decides(log: Broker, name: str, capfd: Any) -> None:
+    _, queue = filled(log, name, b"exit 0", b"echo bad >&2; exit 65", b"exit 3", b"kill -9 $$", backoff=3600)
+    assert work(name, 'eval "$(cat)"') == 0
+    assert [one.error for one in queue.list_jobs("dead")] == ["exit code 65: bad"]
+    assert [one.error for one in queue.list_jobs("delayed")] == ["exit code 3", "killed by signal 9 (Killed)"]
+    assert counts(queue) == (0, 2, 0, 1)
+    assert "bad\nlogmq: job 0-1 rejected (exit code 65)\n" in capfd.readouterr().err
+
+
+def test_the_command_gets_the_value_and_the_facts_as_they_are(log: Broker, name: str, capfd: Any) -> None:
+    value = bytes(range(256)) * 2000
+    log.topic(name).send(value, key="$(touch x) ü", headers={"h": "v\0"})
+    log.topic(name).send(None, key=b"a\0b")
+    assert work(name, 'cat > "$LOGMQ_JOB_ID"; env | grep ^LOGMQ_JOB_ | sort') == 0
+    assert {one.name: one.read_bytes() for one in Path().iterdir()} == {"0-0": value, "0-1": b""}
+    out, err = capfd.readouterr()
+    assert out.replace("LOGMQ_JOB_", "").splitlines()[:7] == [
+        "ATTEMPT=1", f"GROUP={name}", r'HEADERS={"h": "v\u0000"}', "ID=0-0", "KEY=$(touch x) ü", "MAX_ATTEMPTS=10",
+        f"TOPIC={name}",
+    ]  # fmt: skip
+    assert out.count("KEY=") == 1
+    assert "LOGMQ_JOB_KEY is not set" in err
+
+
+def test_a_command_may_ignore_its_input_and_write_much(log: Broker, name: str) -> None:
+    _, queue = filled(log, name, bytes(500_000), max_attempts=1)
+    assert work(name, "seq 1 50000 >&2; exit 1") == 0
+    (dead,) = queue.list_jobs("dead")
+    assert dead.error.endswith("49999\n50000")
+    assert len(dead.error) < 1_100
+
+
+def test_jobs_run_concurrently_up_to_the_count(log: Broker, name: str) -> None:
+    """Each command waits for the other two."""
+    _, queue = filled(log, name, b"", b"", b"", b"")
+    script = 'touch "$LOGMQ_JOB_ID"; until [ "$(ls | wc -l)" = 3 ]; do sleep 0.02; done'
+    assert work(name, script, "--concurrency", "8", "--count", "3") == 0
+    assert counts(queue) == (1, 0, 0, 0)
+
+
+def test_a_command_that_takes_too_long_is_stopped(log: Broker, name: str) -> None:
+    _, queue = filled(log, name, b"", backoff=3600)
+    assert work(name, "sleep 600; echo", "--job-timeout", "100ms") == 0
+    assert [one.error for one in queue.list_jobs("delayed")] == ["timed out after 0.1s"]
+
+
+@pytest.mark.parametrize(
+    ("script", "mode", "code", "attempts", "words"),
+    [
+        (None, 0, 2, 0, "no such program"),
+        ("#!/bin/sh\n", 0o644, 2, 0, "chmod +x"),
+        ("#!/bin/sh\r\n", 0o755, 1, 0, "CRLF"),
+        ("echo no first line\n", 0o755, 1, 0, "#! line"),
+        ("#!/usr/bin/env no-such-interpreter\n", 0o755, 1, 1, "cannot find or run a program"),
+    ],
+)
+def test_a_command_that_cannot_run_does_not_use_up_the_queue(
+    log: Broker, name: str, capfd: Any, script: str | None, mode: int, code: int, attempts: int, words: str
+) -> None:
+    _, queue = filled(log, name, b"a", b"b", b"c", backoff=0)
+    if script is not None:
+        Path("job.sh").write_bytes(script.encode())
+        Path("job.sh").chmod(mode)
+    assert logmq("work", name, "-g", name, "--", "./job.sh") == code
+    assert words in capfd.readouterr().err
+    assert [one.attempts for one in queue.list_jobs("ready")] == [attempts, 0, 0]
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_signal_waits_for_the_running_job_and_a_second_gives_it_back(log: Broker, name: str, is_forced: bool) -> None:
+    """The first goes to the process group, as Ctrl-C does."""
+    _, queue = filled(log, name, b"a", b"b")
+    script = "touch started; until [ -e finish ]; do sleep 0.02; done"
+    command = [str(Path(sys.executable).with_name("logmq")), "work", name, "-g", name, "-q", "--", "sh", "-c", script]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, start_new_session=True) as process:
+        try:
+            until(Path("started").exists)
+            os.killpg(process.pid, signal.SIGINT)
+            assert b"waiting for running jobs" in process.stderr.readline()
+            if is_forced:
+                process.terminate()
+            else:
+                Path("finish").touch()
+            assert process.wait(60) == (130 if is_forced else 0)
+        finally:
+            Path("finish").touch()
+            process.kill()
+    assert [one.attempts for one in queue.list_jobs("ready")] == [0] * (1 + is_forced)
+
+
+# -- other commands ----------------------------------------------------------------------------------------------------
+
+
+def printed(capsys: Any, *arguments: str) -> str:
+    """All that a successful command prints, with single spaces and without times."""
+    assert logmq(*arguments) == 0
+    return re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "T", re.sub(" +", " ", "".join(capsys.readouterr())))
+
+
+def test_group_shows_retries_and_cancels_jobs(log: Broker, name: str, capsys: Any) -> None:
+    topic, queue = filled(log, name, b"one\n\x1b[2J", b"two", b"three")
+    logmq("produce", name, "four", "--delay", "1h")
+    jobs = topic.jobs(name, name="w1")
+    next(jobs).reject("no\n\x1b[2J")
+    held = next(jobs)
+    assert f"\n{name} 1 1 1 1 1 0\n" in printed(capsys, "group", "list")
+    assert printed(capsys, "group", "describe", name).splitlines()[2:] == [
+        "TOPIC READY DELAYED RUNNING DEAD READY SINCE NEXT DUE", f"{name} 1 1 1 1 T T", "",
+        "WORKER TOPIC RUNNING SINCE", f"w1 {name} 1 T", "", f"dead letters are in dlq.{name}.{name}",
+    ]  # fmt: skip
+    assert json.loads(printed(capsys, "group", "describe", name, "--format", "json"))["queues"][0]["dead"] == 1
+    assert printed(capsys, "group", "jobs", name, name).splitlines() == [
+        "ID STATE ATTEMPTS TIME WORKER VALUE ERROR",
+        "0-2 ready 0 T - three -",
+        "0-3 delayed 0 T - four -",
+        "0-1 running 1 T w1 two -",
+        r"0-0 dead 1 T - one \u001b[2J no \u001b[2J",
+    ]
+    assert f"\n{name} Queue 1 1 0 - -\n" in printed(capsys, "top", "--interval", "200ms")
+    assert logmq("group", "cancel", name, name, held.id) == 1
+    assert "is running" in capsys.readouterr().err
+    held.done()
+    assert printed(capsys, "group", "retry", name, name, "--all", "dead") == "1 job made ready\n"
+    assert "more ready jobs" in printed(capsys, "group", "jobs", name, name, "--limit", "1")
+    assert printed(capsys, "group", "cancel", name, name, "0-3") == "1 job cancelled\n"
+    assert printed(capsys, "group", "cancel", name, name, "--all", "ready", "-y") == "2 jobs cancelled\n"
+    assert logmq("group", "seek", name, name, "1") == 0
+    assert counts(queue) == (2, 1, 0, 0)
+    assert logmq("group", "delete", name, "--queue", name, "-y") == 0
+    assert log.queues(name) == []
+
+
+def test_group_settings(log: Broker, name: str, capsys: Any) -> None:
+    changed = printed(capsys, "group", "settings", name, "--set", "queue.backoff.ms=5s")
+    assert changed == "SETTING VALUE SOURCE\nqueue.backoff.ms 5s group\n"
+    assert log.queue(name, name).settings().backoff.total_seconds() == 5
+    assert "queue.backoff.ms 1s default" in printed(capsys, "group", "settings", name, "-r", "queue.backoff.ms")
+    assert "share.delivery.count.limit 10 default" in printed(capsys, "group", "settings", name)
+    assert logmq("group", "settings", name, "--set", "queue.backoff.ms=soon") == 1
+
+
+def test_produce_sets_due_times_and_ids(log: Broker, name: str) -> None:
+    assert logmq("produce", name, "a", "--due", "2100-01-01T01:00+01:00") == 0
+    assert [logmq("produce", name, "b", "--dedup-id", "x") for _ in range(2)] == [0, 0]
+    _, queue = filled(log, name)
+    assert counts(queue) == (1, 1, 0, 0)
+    assert queue.info().next_due.isoformat() == "2100-01-01T00:00:00+00:00"
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("produce t x --delay soon", "such as 90s"),
+        ("produce t x --due 10m", "use --delay"),
+        ("produce t x --due 2030-01-01 --delay 1s", "not both"),
+        ("produce t --dedup-id x", "needs a MESSAGE"),
+        ("group retry g t", "name either"),
+        ("group cancel g t 0-1 --all dead", "name either"),
+        ("group cancel g t --all ready", "--yes"),
+        ("work t -- true", "--group"),
+        ("work t -g g", "COMMAND"),
+        ("work t -g g --lock-time 8d -- true", "7d at most"),
+    ],
+)
+@pytest.mark.usefixtures("log")
+def test_wrong_command_lines(line: str, words: str, capsys: Any) -> None:
+    assert logmq(*line.split()) == 2
+    assert words in capsys.readouterr().err
+
+
+def test_dump_shows_the_changes_to_queues(log: Broker, running: Any, name: str, capsys: Any) -> None:
+    log.topic(name).send(b"a", dedup_id=b"\xff")
+    next(log.topic(name).jobs(name, name="w1")).reject("no")
+    log.restart()
+    (segment,) = running[1].glob("__share_group_state*.log")
+    rows = list(map(json.loads, printed(capsys, "dump", str(segment), "--format", "json").splitlines()))
+    (number,) = [row["queue"] for row in rows if row["fields"].get("group") == name]
+    own = {row["change"]: row["fields"] for row in rows if row["queue"] == number}
+    assert (own["Locked"]["lock"]["worker"], own["Failed"]["failures"]["0"]["reason"]) == ("w1", "no")
+    assert f'Created {number} group="{name}"' in printed(capsys, "dump", str(segment))
+    Path(segment.name).write_bytes(b"\x00\x00\x00\x01\xc1")
+    assert logmq("dump", segment.name) == 1

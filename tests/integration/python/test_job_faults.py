@@ -6,20 +6,24 @@ import asyncio
 import re
 import signal
 import socket
+import struct
 import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.certificates import Authority
 from tests.integration.python.logs import opened, until
+from tests.integration.python.test_hosts import add_root, program
 from tests.integration.python.test_jobs import counts, filled
 
 import logmq
 from logmq.api.kafka.job_links import JobLinks
+from logmq.client import Client as TextClient
 from logmq.client.errors import ConnectionLost
+from logmq.security.acl import parse_rule
 from logmq.testing import Broker
 
 
@@ -116,11 +120,11 @@ def test_a_prefetched_job_whose_lock_was_lost_is_not_started(broker: Broker, nam
 
 def test_a_worker_that_is_killed_with_500_jobs(broker: Broker, name: str) -> None:
     topic, queue = filled(broker, name, *[b"x"] * 500)
-    program = f"""import logmq, sys
+    text = f"""import logmq, sys
 jobs = logmq.Client({broker.address!r}).worker({name!r}, [{name!r}]).take(500)
 print(len(jobs), flush=True)
 sys.stdin.read()"""
-    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(program(text), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout.readline() == b"500\n"
         broker.move_time(60)
         assert counts(queue) == (0, 0, 500, 0)
@@ -220,3 +224,89 @@ def test_cancelled_tasks_keep_no_jobs(broker: Broker, name: str) -> None:
 
     asyncio.run(main())
     assert [(one.message.value, one.attempts) for one in queue.list_jobs("ready")] == [(b"a", 1)]
+
+
+# -- the programs around a worker --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("prelude", ["", "from gevent import monkey; monkey.patch_all()"])
+def test_ctrl_c_gives_back_all_jobs(broker: Broker, name: str, prelude: str) -> None:
+    """A process that was forked during a job, and has ended, changes nothing."""
+    _, queue = filled(broker, name, b"a", b"b")
+    text = f"""
+        {prelude}
+        import os, signal, sys, time, logmq
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        for job in logmq.Client("{broker.address}").topic("{name}").jobs("{name}", prefetch=2):
+            if not (child := os.fork()):
+                sys.exit()
+            os.waitpid(child, 0)
+            with job:
+                print("started", flush=True)
+                time.sleep(600)
+    """
+    with subprocess.Popen(program(text), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline() == b"started\n"
+            assert counts(queue) == (0, 0, 2, 0)
+            process.send_signal(signal.SIGINT)
+            errors = process.communicate(timeout=60)[1]
+        finally:
+            process.kill()
+    assert b"KeyboardInterrupt" in errors
+    assert b"Exception ignored" not in errors
+    assert [one.attempts for one in queue.list_jobs("ready")] == [0, 0]
+
+
+def test_tls_logins_and_rights(tmp_path: Path, caplog: Any) -> None:
+    """A worker that loses its right while it waits gets an error instead of the job."""
+    caplog.set_level("INFO", "logmq.audit")
+    authority, data = Authority(tmp_path), tmp_path / "data"
+    pair = authority.sign("broker")
+    add_root(data)
+    with Broker(data, authentication="required", tls="require", tls_cert=pair.certificate, tls_key=pair.key) as broker:
+        place = f"localhost:{broker.port}?ca={authority.file}"
+        with (
+            TextClient(f"logmqs://root:correct%20horse@{place}") as admin,
+            logmq.Client(f"logmqs://{place}", user="root", password="correct horse") as root,
+            opened("AsyncClient", None, f"logmqs://{place}", user="ada", password="another horse") as ada,
+            ThreadPoolExecutor(1) as pool,
+        ):
+            admin.add_user("ada", "another horse")
+            topic, queue = filled(root, "t", b"a")
+            admin.add_acl(parse_rule("allow User:ada read topic:t"))
+            with pytest.raises(logmq.NotAuthorized, match="group"):
+                next(ada.topic("t").jobs("t"))
+            admin.add_acl(parse_rule("allow User:ada read group:t"))
+            jobs = ada.topic("t").jobs("t")
+            next(jobs).done()
+            taking = pool.submit(next, jobs)
+            until(lambda: queue.info().workers)
+            admin.remove_acl(parse_rule("allow User:ada read group:t"))
+            topic.send(b"b")
+            with pytest.raises(logmq.NotAuthorized):
+                taking.result()
+            assert [one.attempts for one in queue.list_jobs("ready")] == [0]
+    assert [one for one in caplog.records if one.name == "logmq.audit" and one.message == "take_jobs"]
+
+
+def test_taken_jobs_count_against_the_quota() -> None:
+    with Broker(fetch_rate_max_bytes=1_000) as broker, ThreadPoolExecutor(1) as pool:
+        topic, queue = filled(broker, "t", bytes(500_000), b"b")
+        jobs = topic.jobs("t", prefetch=2)
+        next(jobs).done()
+        taking = pool.submit(next, jobs)
+        assert counts(queue) == (1, 0, 0, 0)
+        until(lambda: broker.move_time(100) or taking.done())
+        taking.result().done()
+
+
+@pytest.mark.parametrize("key", [10_000, 10_001])
+@pytest.mark.parametrize("body", [b"", b"\xc1", b"\x93\x01\x02\x03", b"\x93\xa1\xff\x90\xc0", b"\x91" * 9_999], ids=len)
+def test_a_malformed_request_ends_its_connection(broker: Broker, key: int, body: bytes, caplog: Any) -> None:
+    with socket.create_connection(("127.0.0.1", broker.port)) as connection:
+        versions = struct.pack(">ihhih", 10, 18, 0, 0, 0)  # which shows the broker that this is Kafka's protocol
+        connection.sendall(versions + struct.pack(">ihhih", 10 + len(body), key, 0, 1, 0) + body)
+        answers = connection.makefile("rb").read()
+    assert len(answers) == 4 + int.from_bytes(answers[:4])
+    assert [one for one in caplog.records if one.levelname == "ERROR"] == []

@@ -82,6 +82,12 @@ class GroupDetails(msgspec.Struct, frozen=True):
     lag_bytes: int | None
     open_transactions: list[TransactionDetails]
     damage: str | None
+    type: str = ""
+
+    @property
+    def has_queues(self) -> bool:
+        """Whether it works on queues instead of reading logs."""
+        return self.type == "share"
 
 
 def topic_details(server: Address, name: str) -> TopicDetails | None:

@@ -19,15 +19,7 @@ from logmq.client.errors import (
     ProtocolViolation,
     ServerError,
 )
-from logmq.client.replies import (
-    GroupOffset,
-    GroupSummary,
-    Message,
-    PartitionSummary,
-    QueueSummary,
-    SettingValue,
-    TopicSummary,
-)
+from logmq.client.replies import GroupOffset, GroupSummary, Message, PartitionSummary, SettingValue, TopicSummary
 from logmq.client.streams import MessageStream
 
 __all__ = [
@@ -46,7 +38,6 @@ __all__ = [
     "PartitionSummary",
     "ProduceError",
     "ProtocolViolation",
-    "QueueSummary",
     "ServerError",
     "SettingValue",
     "TopicDescription",

@@ -26,7 +26,6 @@ from logmq.client.replies import (
     Ok,
     PartitionSummary,
     Pong,
-    QueueSummary,
     ReadsLine,
     Reply,
     Secret,
@@ -83,7 +82,6 @@ class GroupDescription:
     summary: GroupSummary
     members: tuple[GroupMember, ...]
     offsets: tuple[GroupOffset, ...]
-    queues: tuple[QueueSummary, ...] = ()
 
 
 class Connection:
@@ -272,8 +270,7 @@ class Connection:
         if len(groups) != 1:
             raise unexpected(replies[0] if replies else EndOfLog())
         offsets = tuple(reply for reply in replies if isinstance(reply, GroupOffset))
-        queues = tuple(reply for reply in replies if isinstance(reply, QueueSummary))
-        return GroupDescription(groups[0], _members(replies), offsets, queues)
+        return GroupDescription(groups[0], _members(replies), offsets)
 
     async def forget(self, group: str) -> None:
         """Permanently delete a group and its committed offsets. The group must have no active members."""

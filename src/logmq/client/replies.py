@@ -7,7 +7,6 @@ r"""Answers of the text protocol: bytes in, values out, no I/O.
     TOPIC, SETTING, PARTITION        the lines of TOPICS and DESCRIBE
     ACL allow User:alice ...         the lines of ACLS
     GROUP, OFFSET t/0 5 7 2          the lines of GROUPS and GROUP
-    QUEUE emails 3 1 2 0
     MEMBER 10.0.0.7 app id, READS t/0
     END 47\n                         what ends an answer of many lines
     OFFSET 42\n, NONE\n              COMMITTED
@@ -151,17 +150,6 @@ class ReadsLine:
 
 
 @dataclass(frozen=True, slots=True)
-class QueueSummary:
-    """The number of a group's jobs in each state, in one topic."""
-
-    topic: str
-    ready: int
-    delayed: int
-    running: int
-    dead: int
-
-
-@dataclass(frozen=True, slots=True)
 class GroupOffset:
     """A group's committed offset in a partition and its lag, in bytes or, for format `batch`, in messages."""
 
@@ -223,7 +211,6 @@ Reply = (
     | MemberLine
     | ReadsLine
     | GroupOffset
-    | QueueSummary
     | UserSummary
     | TokenSummary
     | Secret
@@ -360,7 +347,6 @@ _LINES: dict[str, Callable[[list[str]], Reply]] = {
     "GROUP": lambda words: GroupSummary(" ".join(words[3:]), words[1], int(words[2])),
     "MEMBER": lambda words: MemberLine(" ".join(words[3:]), words[2], words[1]),
     "READS": _reads,
-    "QUEUE": lambda words: QueueSummary(words[1], *map(int, words[2:6])),
     "USER": lambda words: UserSummary(words[1], words[2], int(words[3]), tuple(filter(None, words[4].split(",")))),
     "TOKEN": lambda words: TokenSummary(
         words[1], words[2], int(words[3]), None if words[4] == "never" else int(words[4])

@@ -505,7 +505,9 @@ def test_groups_are_administered(log, name) -> None:
     assert name not in log.groups()
 
 
-@pytest.mark.parametrize("kind", ["Log", "Client", "Topic", "Buffer", "Subscription", "Transaction"])
+@pytest.mark.parametrize(
+    "kind", ["Log", "Client", "Topic", "Buffer", "Subscription", "Transaction", "Job", "Jobs", "Worker", "Queue"]
+)
 def test_the_twins_have_the_same_calls(kind) -> None:
     """With the same parameters and defaults."""
 

@@ -6,7 +6,6 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from itertools import groupby
 from typing import Any
 
@@ -102,8 +101,8 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
     with Client(server) as client:
         description = client.group(name)
     details = group_details(server, name)
-    if description.queues:
-        _describe_queues(server, description, output, has_http=details is not None)
+    if details is not None and details.has_queues:
+        _describe_queues(server, description, output)
         return
     if output is OutputFormat.JSON:
         print_json(_description_json(description) | ({} if details is None else _details_json(details)))
@@ -113,11 +112,9 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
         click.echo(f"committed offsets may be lost or outdated, because {details.damage}", err=True)
 
 
-def _describe_queues(server: Address, description: GroupDescription, output: OutputFormat, *, has_http: bool) -> None:
-    """Without HTTP, only the counts are known."""
+def _describe_queues(server: Address, description: GroupDescription, output: OutputFormat) -> None:
     name = description.summary.name
-    unknown = dict.fromkeys(["oldest_ready_ms", "next_due_ms", "dead_letter_topic"]) | {"workers": (), "problems": ()}
-    queues = group_queues.queues_of(server, name) if has_http else [asdict(one) | unknown for one in description.queues]
+    queues = group_queues.queues_of(server, name)
     if output is OutputFormat.JSON:
         print_json(_description_json(description) | {"queues": queues})
         return
@@ -150,7 +147,7 @@ def seek(name: str, target: Target, offset: str, server: Address) -> None:
         if not partitions:
             raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
         offsets = {one.index: _offset(target.topic, one, offset) for one in partitions}
-        is_simple = len(offsets) == 1 and not _has_queues(client, name)
+        is_simple = len(offsets) == 1 and not _has_queues(server, name)
         if is_simple or not _commit_together(server, name, target.topic, offsets):
             for index, number in offsets.items():
                 client.commit(name, target.topic, number, partition=index)
@@ -176,9 +173,10 @@ def delete(name: str, topic: str | None, yes: bool, server: Address) -> None:
     click.echo(f"deleted {what}", err=True)
 
 
-def _has_queues(client: Client, name: str) -> bool:
+def _has_queues(server: Address, name: str) -> bool:
     with suppress(ServerError):  # the group is new, or may not be described
-        return bool(client.group(name).queues)
+        details = group_details(server, name)
+        return details is not None and details.has_queues
     return False
 
 

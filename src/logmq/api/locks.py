@@ -17,6 +17,7 @@ from logmq.api.tasks import Tasks
 from logmq.broker.queues.jobs import Ack, Outcome
 from logmq.client.errors import refusal_of
 from logmq.errors import InvalidJobRequest, LogMQError
+from logmq.limits import JOBS_TAKEN_MAX
 from logmq.protocols.kafka.job_messages import JobsRequest
 
 if TYPE_CHECKING:
@@ -26,7 +27,6 @@ _log = logging.getLogger("logmq.jobs")
 
 _RENEWALS_PER_LOCK = 3
 _RETRY_S = 0.25
-_ACKS_MAX = 10_000
 
 
 class LockKeeper:
@@ -69,7 +69,7 @@ class LockKeeper:
             by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
         parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:
-            parts = await self._extend(worker, parts[:_ACKS_MAX], timeout_s) + parts[_ACKS_MAX:]
+            parts = await self._extend(worker, parts[:JOBS_TAKEN_MAX], timeout_s) + parts[JOBS_TAKEN_MAX:]
 
     async def _extend(self, worker: JobWorker, parts: list[list[Hold]], timeout_s: float) -> list[list[Hold]]:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""

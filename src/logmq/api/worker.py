@@ -31,6 +31,8 @@ _log = logging.getLogger("logmq.jobs")
 
 _POLL_S = 10.0
 """The longest wait in one request, so that a broker that has gone silent is noticed."""
+_POLL_MIN_S = 0.05
+"""Only a group's coordinator lets a worker wait. One that keeps reaching other brokers asks no more often than this."""
 _ACKS_MAX = 400
 """Acknowledgements in one request. With the longest reasons, they still fit the size limit of a request."""
 _GOODBYE_S = 3.0
@@ -163,8 +165,10 @@ class JobWorker:
     ) -> list[Hold]:
         deadline_s = _NEVER if wait_s is None else self._loop.time() + wait_s
         retry = self._cluster.retry(f"take jobs from {', '.join(topics)}")
+        has_polled = False
         while not stop.done():
-            poll_s = max(0.0, min(deadline_s - self._loop.time(), _POLL_S))
+            began_s = self._loop.time()
+            poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
             try:
                 holds = await self._take_once(self._request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
             except LogMQError as error:
@@ -173,6 +177,9 @@ class JobWorker:
                 continue
             if holds or self._loop.time() >= deadline_s:
                 return holds
+            if has_polled and self._loop.time() < began_s + _POLL_MIN_S:
+                await asyncio.wait([stop], timeout=_POLL_MIN_S)
+            has_polled = True
             retry.restart()
         return []
 
@@ -193,16 +200,29 @@ class JobWorker:
         return self._hold(response.taken)
 
     def _hold(self, taken: list[Taken]) -> list[Hold]:
-        holds = [
-            Hold(one.topic, one.partition, one.token, attempt, one.attempts_max, one.is_plain, record)
-            for one in taken
-            for attempt, record in zip(one.attempts, one.records(), strict=True)
-        ]
+        holds = [hold for one in taken for hold in self._unpack(one)]
         self.held.update(holds)
         if taken and (lock_s := min([one.lock_ms for one in taken]) / 1000) < self._lock_s:
             self._lock_s = lock_s
             self._keep_locks(self, lock_s)
         return holds
+
+    def _unpack(self, taken: Taken) -> list[Hold]:
+        """The jobs of one lock. If their batch cannot be decoded they are rejected, since no worker could run them."""
+
+        def holds_of(records: list[BatchRecord]) -> list[Hold]:
+            return [
+                Hold(taken.topic, taken.partition, taken.token, attempt, taken.attempts_max, taken.is_plain, record)
+                for attempt, record in zip(taken.attempts, records, strict=True)
+            ]
+
+        try:
+            return holds_of(taken.records())
+        except LogMQError as error:
+            _log.error("rejected %d jobs of topic %s: %s", len(taken.offsets), taken.topic, error)
+            for hold in holds_of([BatchRecord(offset, -1, None, None) for offset in taken.offsets]):
+                self.submit(hold.decide(Outcome.REJECT, None, f"the message cannot be decoded: {error}"))
+            return []
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 

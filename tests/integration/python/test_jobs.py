@@ -237,10 +237,11 @@ def test_no_job_is_lost_when_an_interrupt_and_a_job_cross(broker: Any, name: str
     with broker.worker(name, [name]) as worker:
         sending = threading.Thread(target=lambda: [topic.send(b"x") for _ in range(30)])
         sending.start()
-        jobs = []
+        jobs, pause_s = [], 0.001
         while len(jobs) < 30:
-            threading.Timer(0.001, worker.interrupt).start()
-            jobs += worker.take(timeout=20)
+            threading.Timer(pause_s, worker.interrupt).start()
+            taken = worker.take(timeout=20)
+            jobs, pause_s = jobs + taken, pause_s * (0.5 if taken else 2)  # about as long as a take needs
             assert sending.is_alive() or queue.info().running == len(jobs)
         sending.join()
 

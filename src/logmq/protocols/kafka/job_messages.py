@@ -2,7 +2,8 @@
 
 Kafka's share requests have no field for a delay, a reason or a lock time, and need a membership with heartbeats. These
 two use Kafka's framing, login and request header (without tagged fields), and have a MessagePack array as their body.
-New fields go at the end, with a default. Any broker of a cluster answers them.
+New fields go at the end, with a default. Any broker of a cluster answers them, but only the group's coordinator
+lets a worker wait; the others name it in their response.
 
 TakeJobs is a long poll. It ends early, with an ordinary response, as soon as another request follows on its connection.
 So a worker can stop waiting without losing jobs that were already on their way to it.

@@ -9,8 +9,8 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
-from logmq.errors import LogMQError, NotAuthorized
-from logmq.limits import WORKER_NAME_SIZE_MAX
+from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized
+from logmq.limits import JOBS_TAKEN_MAX, WORKER_NAME_SIZE_MAX
 from logmq.peers.failures import failure_of
 from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.api import OWN_APIS
@@ -33,8 +33,9 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             if (bucket := context.session.rates.fetch) is not None:
                 await bucket.paid()
             if request.take is not None:
-                response.taken = await _take(request.group, request.take, context)
                 response.coordinator = _coordinator(request.group, context)
+                take = _take if response.coordinator is None else _take_elsewhere
+                response.taken = await take(request.group, request.take, context)
     except LogMQError as error:
         _fail(frame, response, error, context)
     return respond(frame, _ENCODER.encode(response))
@@ -44,6 +45,8 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Apply acknowledgements, and answer when they are durable."""
     request, response = _request(frame), JobsResponse()
     try:
+        if len(request.acks) > JOBS_TAKEN_MAX:
+            raise InvalidJobRequest(f"a request can have {JOBS_TAKEN_MAX} acknowledgements, not {len(request.acks)}")
         require_work(context.access, request.group, {ack.topic for ack in request.acks})
         errors = await context.broker.queues.acknowledge(request.group, "", request.acks)
     except LogMQError as error:
@@ -72,7 +75,7 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
         context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
-    taken = await queues.take(group, replace(request, is_kafka=False) if request.is_kafka else request)
+    taken = await queues.take(group, replace(request, topics=dict.fromkeys(request.topics), is_kafka=False, workers=[]))
     try:
         require_work(context.access, group, request.topics)
     except NotAuthorized:
@@ -82,6 +85,18 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
     if bucket is not None:
         bucket.spend(sum([len(one.data) for one in taken]))
     return taken
+
+
+async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
+    """Take what another broker has ready. The worker then does its waiting at that broker.
+
+    This is not cancelled, because jobs that are on their way here would stay locked.
+    """
+    taking = asyncio.ensure_future(_take(group, replace(request, wait_ms=0), context))
+    while not taking.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([taking])
+    return taking.result()
 
 
 def _coordinator(group: str, context: KafkaContext) -> tuple[str, int] | None:

@@ -119,7 +119,11 @@ class Admin:
     async def lag(self, group: str, topic: str) -> int:
         """What a group has yet to read of a topic."""
         topic_name(topic)
-        lags = [one.lag for one in (await self.describe_group(group)).partitions if one.topic == topic]
+        found = await self.ask(f"describe group {group}", group_path(group))
+        lags = [_lag(one) for one in found["offsets"] if one["topic"] == topic]
+        if found.get("type") == "share":
+            queues = (await self.ask(f"describe group {group}", f"{group_path(group)}/queues"))["queues"]
+            lags = [one["ready"] + one["delayed"] + one["running"] for one in queues if one["topic"] == topic]
         if not lags:
             lags = [one.end_offset - one.start_offset for one in (await self.describe_topic(topic)).partitions]
         return sum(lags)

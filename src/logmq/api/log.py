@@ -121,7 +121,8 @@ class Log(ABC):
     def lag(self, group: str, topic: str) -> int:
         """Return the number of messages in `topic` that `group` has not committed yet.
 
-        For a plain topic the result is in bytes. Raises `UnknownGroup` or `UnknownTopic`.
+        For a plain topic the result is in bytes. For a queue, it counts the jobs that are ready, delayed or running.
+        Raises `UnknownGroup` or `UnknownTopic`.
         """
         return self._administer(lambda admin: admin.lag(group, topic))
 

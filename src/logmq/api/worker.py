@@ -21,10 +21,11 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_in_doubt, is_transient
 from logmq.api.tasks import Changes, Tasks
-from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, records_of
 from logmq.client.errors import TimedOut, refusal_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownTopic
 from logmq.protocols.kafka.job_messages import JobsRequest
+from logmq.records import batches
 from logmq.records.records import BatchRecord
 
 _log = logging.getLogger("logmq.jobs")
@@ -170,14 +171,14 @@ class JobWorker:
             began_s = self._loop.time()
             poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
             try:
-                holds = await self._take_once(self._request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
+                taken = await self._take_once(self._request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
             except LogMQError as error:
                 pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
-            if holds or self._loop.time() >= deadline_s:
+            if (holds := self._hold(taken)) or (not taken and self._loop.time() >= deadline_s):
                 return holds
-            if has_polled and self._loop.time() < began_s + _POLL_MIN_S:
+            if has_polled and not taken and self._loop.time() < began_s + _POLL_MIN_S:
                 await asyncio.wait([stop], timeout=_POLL_MIN_S)
             has_polled = True
             retry.restart()
@@ -186,7 +187,7 @@ class JobWorker:
     def _request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
         return TakeRequest(dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms)
 
-    async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Hold]:
+    async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Taken]:
         for topic in request.topics:
             if topic not in self._known_topics:  # a worker may start before the first job is sent
                 await self._cluster.layout(topic, timeout_s - request.wait_ms / 1000, create=True)
@@ -197,7 +198,7 @@ class JobWorker:
         except UnknownTopic:
             self._known_topics.clear()
             raise
-        return self._hold(response.taken)
+        return response.taken
 
     def _hold(self, taken: list[Taken]) -> list[Hold]:
         holds = [hold for one in taken for hold in self._unpack(one)]
@@ -208,21 +209,23 @@ class JobWorker:
         return holds
 
     def _unpack(self, taken: Taken) -> list[Hold]:
-        """The jobs of one lock. If their batch cannot be decoded they are rejected, since no worker could run them."""
-
-        def holds_of(records: list[BatchRecord]) -> list[Hold]:
-            return [
+        """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
+        holds: list[Hold] = []
+        for position, header in batches.headers(taken.data):
+            first, end, problem = len(holds), len(holds) + header.record_count, ""
+            try:
+                records = records_of(taken.data[position : position + header.size])
+            except LogMQError as error:
+                records = [BatchRecord(offset, -1, None, None) for offset in taken.offsets[first:end]]
+                problem = f"its record batch cannot be decoded: {error}"
+            holds += [
                 Hold(taken.topic, taken.partition, taken.token, attempt, taken.attempts_max, taken.is_plain, record)
-                for attempt, record in zip(taken.attempts, records, strict=True)
+                for attempt, record in zip(taken.attempts[first:end], records, strict=True)
             ]
-
-        try:
-            return holds_of(taken.records())
-        except LogMQError as error:
-            _log.error("rejected %d jobs of topic %s: %s", len(taken.offsets), taken.topic, error)
-            for hold in holds_of([BatchRecord(offset, -1, None, None) for offset in taken.offsets]):
-                self.submit(hold.decide(Outcome.REJECT, None, f"the message cannot be decoded: {error}"))
-            return []
+            for hold in holds[first:] if problem else ():
+                _log.error("rejected %s: %s", hold, problem)
+                self.submit(hold.decide(Outcome.REJECT, None, problem))
+        return [hold for hold in holds if hold.ack is None]
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 

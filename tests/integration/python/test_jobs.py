@@ -104,7 +104,7 @@ def test_outcomes_by_hand(log: Any, name: str) -> None:
     retry.retry(delay=timedelta(hours=1), reason="busy")
     reject.reject("never")
     release.release()
-    assert counts(queue) == (1, 1, 0, 1)
+    assert (counts(queue), log.lag(name, name)) == ((1, 1, 0, 1), 2)
     assert [queue.list_jobs(state)[0].error for state in ("delayed", "dead")] == ["busy", "never"]
     for again in (done.done, done.retry, reject.done):
         with pytest.raises(logmq.JobFinished, match="has already been"):
@@ -127,6 +127,21 @@ def test_a_value_of_another_type_becomes_a_dead_letter(log: Any, name: str) -> N
     (dead,) = queue.list_jobs("dead")
     assert dead.message.value == b"not json"
     assert "is not of type Email" in dead.error
+
+
+@pytest.mark.parametrize("prefetch", [0, 5])
+def test_a_malformed_record_becomes_a_dead_letter(broker: Any, name: str, prefetch: int) -> None:
+    """The broker stores batches without decoding their records. This one has a value that is longer than itself."""
+    topic, queue = filled(broker, name)
+    codec, runner = topic._codec, broker._runner()
+    message = codec.outgoing(None, codec.now_ms(), b"x", "k", None, None, None)
+    message.body = message.body.replace(b"\x02x", b"\x7ex")
+    runner.call(runner.session.send(name, message))
+    topic.send(b"good")
+    (job,) = topic.jobs(name, timeout=0, prefetch=prefetch)
+    job.done()
+    assert job.value == b"good"
+    assert counts(queue) == (0, 0, 0, 1)
 
 
 def test_closing_gives_back_prefetched_jobs_without_counting_an_attempt(log: Any, name: str) -> None:

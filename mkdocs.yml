@@ -22,6 +22,7 @@ nav:
   - Use:
       - Python: docs/python.md
       - Work queues: docs/queues.md
+      - Celery: docs/celery.md
       - Python reference: docs/python-reference.md
       - In your program and its tests: docs/embedded.md
       - Command line: docs/cli.md

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from heapq import merge
 from itertools import islice
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
-from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.served import ServedQueue
@@ -20,7 +20,8 @@ from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
 from logmq.model import TopicMetadata
 
-_JOBS_PER_CHANGE = 10_000
+_JOBS_PER_STEP = 2_000
+"""Jobs that are retried or cancelled before other clients get their turn."""
 
 
 async def bring_up_to_date(served: ServedQueue) -> None:
@@ -159,23 +160,20 @@ async def retry(served: ServedQueue, ids: list[JobId] | None, states: Collection
 
     Without `ids` it is all jobs in `states`. Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
     """
-    queue, count = served.queue, 0
     await _prepare(served, ids)
-    async with served.intake.lock, served.dead_letters.lock:
-        for index, offsets in _chosen(served, ids, states, "retried").items():
-            jobs, now_ms = queue.state.partitions[index], queue.context.clock.now_ms()
-            for start in range(0, len(offsets), _JOBS_PER_CHANGE):
-                some = offsets[start : start + _JOBS_PER_CHANGE]
-                _revive(queue, index, some, now_ms)
-                ready = Columns()
-                for offset in some:
-                    if (entry := jobs.delayed.get(offset)) is not None or offset in jobs.failed:
-                        ready.append(offset, now_ms, 0 if entry is None else entry[2])
-                queue.log.change(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
-            count += len(offsets)
-        queue.forget_order()
-        queue.wake()
-    return count
+    return await _change(served, ids, states, "retried", _make_ready)
+
+
+def _make_ready(queue: Queue, index: int, offsets: list[int]) -> None:
+    jobs, now_ms = queue.state.partitions[index], queue.context.clock.now_ms()
+    dead_count, ready = jobs.dead_count, Columns()
+    _revive(queue, index, offsets, now_ms)
+    for offset in offsets:
+        if (entry := jobs.delayed.get(offset)) is not None or offset in jobs.failed:
+            ready.append(offset, now_ms, 0 if entry is None else entry[2])
+    queue.log.change(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
+    if jobs.dead_count < dead_count:
+        queue.forget_order()  # dead jobs are in no chain
 
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
@@ -189,42 +187,30 @@ def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
 
 async def cancel(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> int:
     """Drop jobs that are not running. Returns how many there were. Arguments and errors: as for `retry`."""
-    queue = served.queue
     await _prepare(served, ids)
     count = 0
-    if ids is None:
-        count, states = await _purge(served, states), {JobState.DEAD}.intersection(states)
-    async with served.intake.lock, served.dead_letters.lock:
-        for index, offsets in _chosen(served, ids, states, "cancelled").items():
-            for start in range(0, len(offsets), _JOBS_PER_CHANGE):
-                queue.finish(index, offsets[start : start + _JOBS_PER_CHANGE])
-            count += len(offsets)
-        queue.counters.cancelled += count
-        queue.wake()
+    if ids is None and JobState.READY in states and JobState.DELAYED in states:
+        count = await _purge(served)
+    elif ids is None and (JobState.READY in states or JobState.DELAYED in states):
+        for index, partition in enumerate(served.queue.topic().partitions()):
+            end = served.intake.end_of(served.queue.context.broker.records.bounds(partition))
+            await served.intake.read_through(index, end - 1)
+    count += await _change(served, ids, states, "cancelled", Queue.finish)
+    served.queue.counters.cancelled += count
     return count
 
 
-async def _purge(served: ServedQueue, states: Collection[JobState]) -> int:
-    """Drop all ready or delayed jobs without naming each. If it is both, the backlog does not have to be read."""
+async def _purge(served: ServedQueue) -> int:
+    """Drop all ready and delayed jobs without naming each, and without reading the backlog."""
     queue, intake, count = served.queue, served.intake, 0
-    ready, delayed = JobState.READY in states, JobState.DELAYED in states
-    topic = queue.topic()
-    for index, partition in enumerate(topic.partitions() if ready or delayed else ()):
-        jobs, end = queue.state.partitions[index], intake.end_of(queue.context.broker.records.bounds(partition))
-        while True:
-            async with intake.lock:
-                count += jobs.waiting_count
-                queue.log.change(Purged(queue.state.number, index, end, ready, delayed))
-                count -= jobs.waiting_count
-                if ready and delayed and jobs.cursor < end:
-                    count += intake.unread_count(topic, index)
-                    queue.log.change(Scanned(queue.state.number, index, end))
-                queue.forget_order()
-            cursor = jobs.cursor
-            if cursor < end:
-                await intake.read_through(index, cursor)
-            if jobs.cursor == cursor:
-                break
+    async with intake.lock:
+        topic = queue.topic()
+        for index, partition in enumerate(topic.partitions()):
+            jobs, end = queue.state.partitions[index], intake.end_of(queue.context.broker.records.bounds(partition))
+            count += jobs.waiting_count + intake.unread_count(topic, index)
+            queue.log.change(Purged(queue.state.number, index, NEVER))
+            queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, end)))
+        queue.forget_order()
     return count
 
 
@@ -236,27 +222,53 @@ async def _prepare(served: ServedQueue, ids: list[JobId] | None) -> None:
             await served.intake.read_through(index, offset)
 
 
-def _chosen(
-    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], action: str
-) -> dict[int, list[int]]:
-    """The offsets of these jobs, or of all in `states`, by partition. Raises: as `retry`."""
-    state = served.queue.state
-    served.queue.topic()
-    chosen: dict[int, list[int]] = {}
-    if ids is None:
-        for index in list(state.partitions):
-            found = [listed.id.offset for one in states for listed, _ in _in_state(served, index, one, 0)]
-            chosen[index] = sorted([offset for offset in found if not state.is_moving(index, offset)])
-        return chosen
+async def _change(
+    served: ServedQueue,
+    ids: list[JobId] | None,
+    states: Collection[JobState],
+    action: str,
+    change: Callable[[Queue, int, list[int]], None],
+) -> int:
+    """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
+    queue, count = served.queue, 0
+    async with served.intake.lock, served.dead_letters.lock:
+        queue.topic()
+        for index, offsets in _all_in(queue, states) if ids is None else _named(queue, ids, states, action).items():
+            change(queue, index, offsets)
+            count += len(offsets)
+            queue.wake()
+            if ids is None:
+                await asyncio.sleep(0)
+    return count
+
+
+def _all_in(queue: Queue, states: Collection[JobState]) -> Iterator[tuple[int, list[int]]]:
+    """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
+    for index, jobs in list(queue.state.partitions.items()):
+        lists: list[JobList] = []
+        lists += [jobs.ready, jobs.blocked] if JobState.READY in states else []
+        lists += [jobs.delayed] if JobState.DELAYED in states else []
+        lists += jobs.dead.values() if JobState.DEAD in states else []
+        start = 0
+        while some := list(islice(merge(*[one.entries(start) for one in lists]), _JOBS_PER_STEP)):
+            yield index, [offset for offset, _, _ in some]
+            start = some[-1][0] + 1
+        if JobState.DEAD in states:
+            yield index, sorted([offset for offset in jobs.failed if not queue.state.is_moving(index, offset)])
+
+
+def _named(queue: Queue, ids: list[JobId], states: Collection[JobState], action: str) -> dict[int, list[int]]:
+    """The offsets of these jobs by partition. Raises: UnknownJob, JobFinished, WrongJobState."""
+    named: dict[int, list[int]] = {}
     for id in sorted(set(ids)):
-        job, jobs = f"job {id} of topic {state.topic}", state.partitions.get(id.partition)
+        job, jobs = f"job {id} of topic {queue.state.topic}", queue.state.partitions.get(id.partition)
         if jobs is None or not 0 <= id.offset < jobs.cursor:
             raise UnknownJob(f"there is no {job}")
-        if (found_state := jobs.state_of(id.offset)) is None:
+        if (state := jobs.state_of(id.offset)) is None:
             raise JobFinished(job)
-        if found_state not in states or state.is_moving(*id):
-            raise WrongJobState(
-                job, "on its way to the dead-letter topic" if state.is_moving(*id) else found_state, action
-            )
-        chosen.setdefault(id.partition, []).append(id.offset)
-    return chosen
+        if state not in states:
+            raise WrongJobState(job, state, action)
+        if queue.state.is_moving(*id):
+            raise WrongJobState(job, "on its way to the dead-letter topic", action)
+        named.setdefault(id.partition, []).append(id.offset)
+    return named

@@ -70,7 +70,7 @@ class QueueCoordinator:
             if is_lost or self.log.damage is not None:
                 cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
                 served.queue.report_problem("state", f"finished jobs may run again: the queue's stored state {cause}")
-            async with served.intake.lock:
+            async with served.intake.lock, served.dead_letters.lock:
                 await served.intake.check_ends()
 
     async def _start_again(
@@ -120,6 +120,10 @@ class QueueCoordinator:
                 return served
         return await uninterrupted(self._open(group, topic, is_kafka))
 
+    async def find_or_create(self, group: str, topic: str, *, is_kafka: bool = False) -> ServedQueue:
+        """As `open`, for an administrator: a queue that exists keeps its defaults."""
+        return await self.open(group, topic, is_kafka=is_kafka or topic in self._registry.of_group(group))
+
     async def _open(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
         await self._broker.topics.find(name)
         await self._forget_if_stale(group, name)
@@ -127,8 +131,10 @@ class QueueCoordinator:
             served = self._queues.get((group, name))
             if served is None:
                 return await self._create(group, name, is_kafka)
-            registration = self._registry.of_group(group)[name]
-            if registration.kafka_only and not is_kafka:
+            registration = self._registry.of_group(group).get(name)
+            if registration is None:  # an attempt to delete it has failed halfway
+                await self._register(served.queue.state, kafka_only=is_kafka)
+            elif registration.kafka_only and not is_kafka:
                 await self._registry.set(group, name, replace(registration, kafka_only=False))
             return served
 
@@ -229,7 +235,7 @@ class QueueCoordinator:
                 if self._queues.get((group, topic)) is served and self._is_stale(served):
                     await self._remove(served, UnknownTopic(topic))
 
-    async def seek(self, group: str, name: str, offsets: Mapping[int, int]) -> None:
+    async def seek(self, group: str, name: str, offsets: Mapping[int, int], *, is_kafka: bool) -> None:
         """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
 
         Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
@@ -242,7 +248,7 @@ class QueueCoordinator:
             bounds = self._broker.records.bounds(partition)
             if not 0 <= offsets[partition.index] <= bounds.high_watermark:
                 raise OffsetOutOfRange(offsets[partition.index], bounds.log_start_offset, bounds.high_watermark)
-        served = await self.open(group, name, is_kafka=True)
+        served = await self.find_or_create(group, name, is_kafka=is_kafka)
         state = served.queue.state
         async with self._changing, served.intake.lock, served.dead_letters.lock:
             served.queue.topic()
@@ -264,6 +270,7 @@ class QueueCoordinator:
                 served = self.find(*key)
                 served.queue.advance()
                 served.intake.tidy()
+                await served.dead_letters.tidy()
 
     # -- workers -----------------------------------------------------------------------------------------------------
 

@@ -47,10 +47,12 @@ HEADER_PREFIX = "__dlq.errors."
 """Of the headers that a dead letter gets. All but `timestamp` are those of Kafka (KIP-1191)."""
 REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"
+"""Only a dead letter that is a copy of its message has it."""
 
 _HEADROOM_SIZE = 16 * KIB
 """By how much a dead letter may be larger than its message."""
 _EPOCH_MAX = 32_000
+_TIDY_INTERVAL_S = 10.0
 
 
 def dead_letter_topic(group: str, topic: str, setting: str) -> str | None:
@@ -86,6 +88,7 @@ class DeadLetters:
         """The id and the last epoch. Each move has a new epoch, which fences any late copy of an earlier one."""
         self._starts: dict[Destination, int] = {}
         """Where each dead-letter partition began when it was last checked."""
+        self._tidy_s = 0.0
         queue.on_failed = self.start
         self.start()
 
@@ -195,10 +198,11 @@ class DeadLetters:
     def _letter(self, index: int, offset: int, record: BatchRecord | None, failure: Failure) -> BatchRecord:
         facts = {"topic": self._state.topic, "partition": index, "offset": offset, "group": self._state.group}
         facts |= {"delivery.count": failure.attempts, "message": failure.reason}
-        if record is not None and record.timestamp_ms >= 0:
+        record = record if self._queue.settings.copies_dead_letters else None
+        if record is not None:
             facts["timestamp"] = record.timestamp_ms
         added = tuple([(HEADER_PREFIX + name, str(fact).encode(errors="replace")) for name, fact in facts.items()])
-        if record is None or not self._queue.settings.copies_dead_letters:
+        if record is None:
             return BatchRecord(0, 0, None, None, added)
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
 
@@ -264,8 +268,7 @@ class DeadLetters:
         """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
         for destination, revived in list(self._state.partitions[index].revived.items()):
             if (entry := revived.get(offset)) and (letter := await self.letter_at(destination, entry[1])):
-                has_message = letter.key is not None or letter.value is not None
-                return original_of(letter, offset) if has_message else None
+                return original_of(letter, offset) if _TIME_HEADER in dict(letter.headers) else None
         return None
 
     async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
@@ -277,6 +280,12 @@ class DeadLetters:
         """For each dead-letter topic, the dead jobs of a partition from the offset `start` on."""
         dead = self._state.partitions[index].dead
         return [zip(jobs.entries(start), repeat(destination)) for destination, jobs in dead.items()]
+
+    async def tidy(self) -> None:
+        """Call `forget_deleted` if that is due."""
+        if (now_s := self._queue.context.clock.monotonic()) >= self._tidy_s:
+            self._tidy_s = now_s + _TIDY_INTERVAL_S
+            await self.forget_deleted()
 
     async def forget_deleted(self) -> None:
         """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -23,7 +23,10 @@ from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.batches import CONTROL, HEADER_SIZE, RECORD_SIZE_MIN, BatchHeader
 from logmq.records.compression import CannotDecompress, decompress
 from logmq.records.job_headers import may_have_job_headers, read_job_headers
-from logmq.records.records import MalformedRecord, decode
+from logmq.records.records import BatchRecord, MalformedRecord, decode
+
+ReadMessages = Callable[[int, list[int]], Awaitable[dict[int, BatchRecord | None]]]
+"""See `DeadLetters.messages`."""
 
 _READ_AHEAD_MIN = 1_000
 """For each partition, however many there are."""
@@ -124,7 +127,9 @@ class Intake:
         self._broker = queue.context.broker
         self._clock = queue.context.clock
         self._arrived_ms: dict[int, int] = {}
-        """For each partition, a time before which none of its unread messages arrived."""
+        """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
+        self._read_ms: dict[int, int] = {}
+        """For each partition, the time of the message that was read last."""
         self._frame_size = 100.0
         """The average size of the last messages of a plain topic."""
         self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
@@ -167,10 +172,14 @@ class Intake:
 
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
         """The partitions in which the queue reads ahead."""
+        return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
+
+    def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
+        jobs = self._state.partitions[index]
+        if not jobs.ready.count and self._queue.waiters:
+            return True  # however many jobs wait for their keys, the next one may have another key
         count_max = max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
-        return [
-            index for index in range(topic.partition_count) if self._state.partitions[index].ready.count < count_max
-        ]
+        return jobs.ready.count + jobs.blocked.count < count_max
 
     async def refresh(self) -> TopicMetadata:
         """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
@@ -199,7 +208,7 @@ class Intake:
         topic = await self.refresh()
         for index in range(topic.partition_count):
             end = self.end_of(self._bounds(index) or Bounds(0, 0, 0, 0))
-            while self._state.partitions[index].cursor < end and index in self._with_capacity(topic):
+            while self._state.partitions[index].cursor < end and self._has_capacity(topic, index):
                 await self._read([index])
                 await asyncio.sleep(0)
 
@@ -209,13 +218,15 @@ class Intake:
             await self._read([index])
             await asyncio.sleep(0)
 
-    async def read_keys(self) -> None:
+    async def read_keys(self, read_messages: ReadMessages) -> None:
         """Build the chains of keys from the messages of all unfinished jobs. Raises: as `fill`."""
         queue = self._queue
         async with self.lock:
             if queue.order is not None:
                 return
-            keys = {index: await self._keys_of(index) for index in list(self._state.partitions)}
+            keys = {index: await self._keys_of(index, read_messages) for index in list(self._state.partitions)}
+            if not queue.settings.is_ordered:  # it was turned off meanwhile
+                return
             queue.order = defaultdict(KeyOrder)
             for index, key_of in keys.items():
                 for offset in self._unfinished(index):  # again, as some may have finished meanwhile
@@ -228,11 +239,11 @@ class Intake:
         jobs = self._state.partitions[index]
         return sorted(jobs.running) + sorted([entry[0] for waiting in jobs.waiting for entry in waiting.entries()])
 
-    async def _keys_of(self, index: int) -> dict[int, bytes]:
+    async def _keys_of(self, index: int, read_messages: ReadMessages) -> dict[int, bytes]:
         offsets, position, keys = sorted(self._unfinished(index)), 0, {}
         while position < len(offsets):
             some = offsets[position : position + _KEYS_AT_ONCE]
-            records = await self._queue.context.reader.records(self._queue.topic(), index, some, READ_SIZE)
+            records = await read_messages(index, some)
             keys.update({offset: one.key for offset, one in records.items() if one and one.key is not None})
             position += len(records)
             await asyncio.sleep(0)
@@ -277,6 +288,7 @@ class Intake:
     def restart(self) -> None:
         """Follow the topic from the cursors, which someone else has moved."""
         self._arrived_ms.clear()
+        self._read_ms.clear()
         self._interrupt()
 
     def _interrupt(self) -> None:
@@ -292,11 +304,11 @@ class Intake:
             start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
             if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
                 before = jobs.waiting_count
-                self._queue.log.change(Purged(state.number, index, start, ready=True, delayed=True))
+                self._queue.log.change(Purged(state.number, index, start))
                 self._queue.forget_order()
                 self.report_lost(before - jobs.waiting_count, f"partition {index} was cut off at offset {start}")
         behind = self._behind(range(topic.partition_count))
-        horizon_ms = min([self._arrived_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
+        horizon_ms = min([self._read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
         ids, oldest_ms = state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
         while ids and next(iter(ids.values())) <= oldest_ms:
             ids.popitem(last=False)
@@ -355,13 +367,13 @@ class Intake:
         ready, delayed = Columns(), Columns()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
-        arrived_ms = self._arrived_ms.get(index, 0)
+        arrived_ms = earliest_ms = self._arrived_ms.get(index, 0)
         for item in found:
             if isinstance(item, UnreadableBatch):
                 self.report_lost(item.next_offset - item.first_offset, f"in partition {index}, {item}")
                 continue
             # Producers choose their timestamps, so these count only within what the broker itself has seen.
-            arrived_ms = min(now_ms, max(arrived_ms, now_ms if item.time_ms < 0 else item.time_ms))
+            arrived_ms = min(now_ms, max(earliest_ms, now_ms if item.time_ms < 0 else item.time_ms))
             if isinstance(item, _Run):
                 ready.append_run(item.offsets, arrived_ms)
             elif item.error:
@@ -375,7 +387,7 @@ class Intake:
                     ready.append(item.offset, max(arrived_ms, item.due_ms or 0))
                 if queue.order is not None and item.key is not None:
                     queue.order[index].add(item.offset, item.key)
-        self._arrived_ms[index] = arrived_ms
+        self._read_ms[index] = arrived_ms
         queue.log.change(Scanned(self._state.number, index, cursor, ready.pack(), delayed.pack(), ids, failed))
         if queue.order is not None:
             queue.block_followers(index, ready.offsets)

@@ -188,18 +188,18 @@ class Queue:
                 count += jobs.ready.count
         return count
 
-    def _capacity(self, jobs: PartitionState) -> int:
-        """How many more jobs of a partition may run."""
-        capacity = self.settings.partition_locks_max - len(jobs.running)
+    def capacity(self) -> int:
+        """How many more jobs may run in the whole queue."""
         if self.settings.running_max is None:
-            return capacity
-        running = sum([len(one.running) for one in self.state.partitions.values()])
-        return min(capacity, self.settings.running_max - running)
+            return NEVER
+        return self.settings.running_max - sum([len(jobs.running) for jobs in self.state.partitions.values()])
 
     def _available(self, partitions: Collection[int] | None) -> int:
+        """How many ready jobs the limit on each partition lets run."""
+        locks_max = self.settings.partition_locks_max
         return sum(
             [
-                max(0, min(jobs.ready.count, self._capacity(jobs)))
+                max(0, min(jobs.ready.count, locks_max - len(jobs.running)))
                 for index, jobs in self.state.partitions.items()
                 if jobs.ready.count and (partitions is None or index in partitions)
             ]
@@ -207,7 +207,7 @@ class Queue:
 
     def wake(self) -> None:
         """Wake as many long polls as it takes to hand out the available jobs. Each calls this again when it ends."""
-        if not self.waiters or (available := self._available(None)) <= 0:
+        if not self.waiters or (available := min(self._available(None), self.capacity())) <= 0:
             return
         woken = []
         for waiter, request in self.waiters.items():
@@ -227,7 +227,8 @@ class Queue:
     def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
         """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks."""
         jobs = self.state.partitions[index]
-        taken_count, count_max = request.count_max - count_max, min(count_max, self._capacity(jobs))
+        taken_count = request.count_max - count_max
+        count_max = min(count_max, self.capacity(), self.settings.partition_locks_max - len(jobs.running))
         if count_max <= 0:
             return None
         offsets, attempts = jobs.ready.front(count_max)
@@ -284,6 +285,7 @@ class Queue:
             for piece in jobs.blocked.packed():
                 jobs.ready.add(Columns.unpack(piece))
             jobs.blocked.remove_range(0)
+        self.wake()
 
     # -- acknowledgements --------------------------------------------------------------------------------------------
 

@@ -319,23 +319,22 @@ class Queues:
     @routed("queues.cancel", once=True)
     async def _cancel(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
         coordinator = self.coordinators.of(group)
-        is_kafka = topic in self._registry.of_group(group)  # which leaves the defaults of an existing queue alone
-        count = await admin.cancel(await coordinator.open(group, topic, is_kafka=is_kafka), ids, set(states))
+        count = await admin.cancel(await coordinator.find_or_create(group, topic), ids, set(states))
         await coordinator.log.flush()
         return count
 
-    async def seek(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
+    async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
 
         A missing queue is created. Durability: when it returns.
         Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
         """
         await self._prepare(group, [topic])
-        await self._seek(group, topic, dict(offsets))
+        await self._seek(group, topic, dict(offsets), is_kafka)
 
     @routed("queues.seek", once=True)
-    async def _seek(self, group: str, topic: str, offsets: dict[int, int]) -> None:
-        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets))
+    async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:
+        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets, is_kafka=is_kafka))
 
     async def delete(self, group: str, topic: str | None = None) -> None:
         """Delete a group's queue for one topic, or all its queues. Dead letters stay in their topic.

@@ -69,14 +69,14 @@ class ServedQueue:
             index = indexes[(self._turn + number) % len(indexes)]
             if queue.state.partitions[index].ready.count:
                 await self._take_from(topic, index, handout)
-                if handout.is_full:
+                if handout.is_full or queue.capacity() <= 0:
                     return
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         queue = self.queue
         while True:
             if queue.settings.is_ordered and queue.order is None:
-                await self.intake.read_keys()
+                await self.intake.read_keys(self.dead_letters.messages)
             lock = queue.lock_jobs(index, handout.request, handout.count_left)
             if lock is None:
                 return

@@ -165,12 +165,10 @@ class Buried(_Change, frozen=True, tag=10):
 
 
 class Purged(_Change, frozen=True, tag=11):
-    """The waiting jobs before an offset were dropped."""
+    """All waiting jobs before an offset were dropped. The log cannot tell the ready ones from the delayed ones."""
 
     partition: int
     end: int
-    ready: bool
-    delayed: bool
 
 
 Change: TypeAlias = Sought | Scanned | Locked | Requeued | Finished | Failed | Moving | Buried | Purged
@@ -335,9 +333,8 @@ class QueueState:
             jobs.ready.add(ready)
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
-        for chosen, waiting in zip((change.ready, change.ready, change.delayed), jobs.waiting, strict=True):
-            if chosen:
-                waiting.remove_range(0, change.end)
+        for waiting in jobs.waiting:
+            waiting.remove_range(0, change.end)
         for copies in jobs.revived.values():
             copies.remove([offset for offset, _, _ in copies.entries() if jobs.state_of(offset) is None])
 

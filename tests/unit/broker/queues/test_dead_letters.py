@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
+from logmq.broker.producing.contents import Content
 from logmq.broker.queues.dead_letters import dead_letter_topic
 from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.errors import InvalidSetting
@@ -138,7 +139,20 @@ async def test_dead_jobs_go_with_their_letters_or_when_cancelled(rig: Rig) -> No
     assert [job.id for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)] == [jobs[2].id]
     assert len(await rig.read()) == 2
     await rig.broker.drop_topic(DEAD)
-    assert await rig.counts() == (0, 0, 0, 0)
+    await asyncio.sleep(12)
+    assert (await rig.broker.queues.reports_here())[0].dead == 0  # as the metrics see it
+
+
+@on_one_broker
+async def test_a_dead_letter_stands_in_with_its_key(rig: Rig) -> None:
+    """So the order of the key is kept. A message that has nothing but headers comes back, too."""
+    await rig.create()
+    await rig.configure(queue_key_order=True)
+    await rig.send(Content(None, None, (("task", b"x"),)), Content(b"1", b"k"), Content(b"2", b"k"))
+    await rig.ack(*(dead := await rig.take(9)), outcome=Outcome.REJECT)
+    await rig.broker.trim(TopicPartition(TOPIC, 0), 2)
+    await rig.broker.queues.retry(GROUP, TOPIC, None)
+    assert [job.record for _ in range(3) for job in await rig.take(9)] == [job.record for job in dead]
 
 
 def test_every_queue_has_a_dead_letter_topic_of_its_own() -> None:

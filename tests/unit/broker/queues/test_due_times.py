@@ -126,12 +126,13 @@ async def test_an_id_is_used_once_in_its_window(rig: Rig) -> None:
 
 @on_one_broker
 async def test_the_window_counts_between_messages_not_from_when_they_are_read(rig: Rig) -> None:
-    """A backlog of hourly jobs with one id is not taken for duplicates."""
-    await rig.create()
+    """A backlog of hourly jobs with one id is not taken for duplicates, even after a message from the future."""
+    await rig.create(message_timestamp_after_max_ms="none")
+    await rig.send(Content(b"future", timestamp_ms=rig.clock.now_ms() + 86_400_000))
     for _ in range(3):
         await rig.send(b"hourly", b"duplicate", dedup_id="report")
         await asyncio.sleep(3600)
-    assert await rig.values() == [b"hourly"] * 3
+    assert await rig.values() == [b"future"] + [b"hourly"] * 3
 
 
 @on_both_engines
@@ -190,3 +191,19 @@ async def test_lists_show_each_state(rig: Rig) -> None:
     assert [one.record.value for one in [first, *await jobs(GROUP, TOPIC, JobState.READY, first.id)]] == [b"a", b"b"]
     assert await rig.broker.queues.retry(GROUP, TOPIC, [failed.id]) == 1
     assert [(job.value, job.attempt) for job in await rig.take(partitions=[0])] == [(b"failed", 2)]
+
+
+@pytest.mark.parametrize(("state", "left"), [(JobState.DELAYED, (1, 0, 0, 0)), (JobState.READY, (0, 1, 0, 0))])
+@on_one_broker
+async def test_a_job_that_has_become_due_is_cancelled_as_ready(
+    rig: Rig, state: JobState, left: tuple[int, ...]
+) -> None:
+    """Also after a restart, although the log does not record that it became due."""
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(b"due", delay="1s")
+    await rig.send(b"later", delay="1h")
+    await asyncio.sleep(2)
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [state]) == 1
+    await rig.restart()
+    assert await rig.counts() == left

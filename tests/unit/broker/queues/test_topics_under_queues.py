@@ -190,3 +190,16 @@ async def test_a_snapshot_has_the_whole_state(rig: SingleRig) -> None:
         (b"ready", 1),
     ]
     await rig.ack(running)
+
+
+@on_one_broker
+async def test_a_key_goes_on_when_its_first_job_is_deleted(rig: Rig) -> None:
+    """A waiting worker gets the next one."""
+    await rig.create()
+    await rig.configure(queue_key_order=True)
+    await rig.send(b"1", key=b"k", delay="1h")
+    await rig.send(b"2", key=b"k")
+    poll = asyncio.ensure_future(rig.values(wait_ms=9000))
+    await asyncio.sleep(0.5)
+    await rig.broker.trim(PARTITION, 1)
+    assert await poll == [b"2"]

@@ -324,3 +324,13 @@ async def test_wrong_requests_create_no_queue(rig: Rig) -> None:
     assert list(rig.broker.queue_registry) == []
     with pytest.raises(UnknownPartition):
         await rig.take(partitions=[1])
+
+
+@on_one_broker
+async def test_setting_one_offset_of_a_new_queue_skips_no_other_partition(rig: Rig) -> None:
+    """Unless a Kafka client does it, the others start at the earliest message."""
+    await rig.create(partitions=2)
+    await rig.send(b"a", b"b")
+    await rig.send(b"c", partition=1)
+    await rig.broker.queues.seek(GROUP, TOPIC, {0: 1})
+    assert sorted(await rig.values()) == [b"b", b"c"]

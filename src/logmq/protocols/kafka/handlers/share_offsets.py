@@ -130,7 +130,7 @@ async def _alter_topic(group: str, wanted: requests.AlteredShareTopic, context: 
     outcome = SUCCESS
     try:
         if offsets:
-            await context.broker.queues.seek(group, wanted.topic_name, offsets)
+            await context.broker.queues.seek(group, wanted.topic_name, offsets, is_kafka=True)
     except GroupHasMembers:
         raise
     except LogMQError as error:

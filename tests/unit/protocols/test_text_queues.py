@@ -6,6 +6,7 @@ import asyncio
 from base64 import b64decode
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
@@ -265,6 +266,16 @@ async def test_a_worker_that_loses_its_rights_while_it_waits_gets_no_job(site: A
     assert codes(await alice.hear()) == ["NOT_AUTHORIZED"]
     assert codes(await alice.say("DONE g t 0-0-1\nTAKE g t\n", 2)) == ["NOT_AUTHORIZED"] * 2
     assert (await root.say("TAKE g t\n"))[0].endswith(" 1 6 secret")
+
+
+async def test_send_counts_against_the_produce_quota(site: AdminSession) -> None:
+    """A client cannot get around it by disconnecting."""
+    client = Client(site, "root")
+    await site.context.security.quotas.change({None: {"produce": 1000}})
+    assert await client.say(f"SEND t -- {'x' * 1000}\nSEND t -- b\n") == ["OK 0-0"]
+    client.transport.lose()
+    await client.connection._task
+    assert await Client(site, "root").say("TAKE g t count=9\n", 2) == [ANY, "END 1"]
 
 
 async def test_taking_counts_against_the_fetch_quota(site: AdminSession) -> None:

@@ -436,8 +436,10 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     async def _send(self, request: Send) -> None:
         self._broker.metrics.text[Send.command].count += 1
-        if self._session.rates.produce is not None:
-            await self._session.rates.produce.paid(lambda: self._is_gone)
+        if (bucket := self._session.rates.produce) is not None:
+            await bucket.paid(lambda: self._is_gone)
+            if self._is_gone:
+                return
         self._gatherer.flush()  # the client may have an earlier message there
         try:
             pending = await producing.send(self._origin, _PARTITIONER, request)

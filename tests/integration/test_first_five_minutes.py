@@ -145,13 +145,15 @@ def test_the_readmes_commands_work(tmp_path: Path) -> None:
 
 
 def test_the_readmes_python_runs(tmp_path: Path) -> None:
-    """The first as a client of a broker, the second with its own."""
-    code, embedded = blocks("python")
+    """As a client of a broker, with a broker of its own, and as a worker."""
+    code, embedded, jobs = blocks("python")
     (tmp_path / "embedded.py").write_text(embedded)
     assert shell("python embedded.py", tmp_path) == "['hello']\n"
     with BrokerProcess(tmp_path / "data") as broker:
         (tmp_path / "program.py").write_text(code.replace("8080", str(broker.port)))
         assert shell("python program.py", tmp_path) == "customer-1 {'item': 'tea', 'total': 12.5}\n"
+        (tmp_path / "jobs.py").write_text(jobs.replace("8080", str(broker.port)))
+        assert shell("python jobs.py", tmp_path) == "welcome for ada@example.com\n"
 
 
 # -- from nothing ----------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.producing import contents
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.jobs import Ack, JobState, Outcome, TakenJob, TakeRequest
+from logmq.broker.queues.jobs import Ack, JobState, Outcome, Receipt, TakeRequest
 from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
 from logmq.model import Format, TopicPartition
@@ -78,7 +78,7 @@ class Clients:
         self._choose = choose
         self._count = 0
         self._due_ms: dict[bytes, int] = {}
-        self._in_hand: dict[str, list[tuple[TakenJob, Handout]]] = {}
+        self._in_hand: dict[str, list[tuple[Receipt, Handout]]] = {}
         """The jobs that each worker has yet to acknowledge."""
 
     async def prepare(self) -> None:
@@ -167,21 +167,18 @@ class Clients:
 
     async def _take(self, broker: BrokerCore, name: str) -> None:
         asked_s = self._clock.monotonic()
-        if self._random.random() < 0.3:
-            jobs = list(filter(None, [await broker.queues.singly.take(GROUP, TOPIC, name)]))
-        else:
-            request = TakeRequest({TOPIC: None}, name, self._random.choice([1, 3, 8]), 500)
-            jobs = [job for taken in await broker.queues.take(GROUP, request) for job in taken.jobs()]
+        count = self._random.choice([1, 3, 8])
+        sharing = [f"{name}/{number}" for number in range(count)] if self._random.random() < 0.3 else []
+        response = await broker.queues.take(GROUP, TakeRequest({TOPIC: None}, name, count, 500, workers=sharing))
         self._clock.now_ms()
-        for job in jobs:
-            is_early = self._due_ms.get(job.record.value, 0) > self._clock.latest_ms
-            handout = Handout(
-                job.record.value, job.attempt, asked_s, self._clock.monotonic(), asked_s + LOCK_S, is_early
-            )
-            self.history.handouts.append(handout)
-            self._in_hand[name].append((job, handout))
+        for taken in response:
+            for offset, attempt, value in zip(taken.offsets, taken.attempts, taken.values(), strict=True):
+                is_early = self._due_ms.get(value, 0) > self._clock.latest_ms
+                handout = Handout(value, attempt, asked_s, self._clock.monotonic(), asked_s + LOCK_S, is_early)
+                self.history.handouts.append(handout)
+                self._in_hand[name].append((Receipt(taken.partition, offset, taken.token), handout))
 
-    async def _handle(self, broker: BrokerCore, name: str, job: TakenJob, handout: Handout) -> None:
+    async def _handle(self, broker: BrokerCore, name: str, job: Receipt, handout: Handout) -> None:
         actions = {"done": 60, "retry": 15, "reject": 10, "return": 4, "extend": 4, "die": 4, "stall": 1}
         (action,) = ["done"] if self.is_calm else self._random.choices(list(actions), list(actions.values()))
         await asyncio.sleep(LOCK_S + 0.5 if action == "stall" else self._random.uniform(0, 0.05))
@@ -193,20 +190,19 @@ class Clients:
         if action in {"retry", "return"}:
             await self._acknowledge(broker, name, job, Outcome[action.upper()])
             return
-        ending = Ending(handout.value, "reject" if action == "reject" else "done", job.attempt, self._clock.monotonic())
+        ending = Ending(
+            handout.value, "reject" if action == "reject" else "done", handout.attempt, self._clock.monotonic()
+        )
         self.history.endings.append(ending)
         try:
-            if ending.kind == "done":
-                await broker.queues.singly.done(GROUP, TOPIC, job.receipt)
-            else:
-                await self._acknowledge(broker, name, job, Outcome.REJECT)
+            await self._acknowledge(broker, name, job, Outcome[ending.kind.upper()])
         except (LockLost, UnknownJob, JobFinished):
             self.history.endings.remove(ending)
         else:
             ending.confirmed_s = self._clock.monotonic()
 
-    async def _acknowledge(self, broker: BrokerCore, name: str, job: TakenJob, outcome: Outcome) -> None:
-        partition, offset, token = job.receipt
+    async def _acknowledge(self, broker: BrokerCore, name: str, job: Receipt, outcome: Outcome) -> None:
+        partition, offset, token = job
         (error,) = await broker.queues.acknowledge(GROUP, name, [Ack(TOPIC, partition, [offset], outcome, token)])
         if error is not None:
             raise error

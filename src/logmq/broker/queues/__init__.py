@@ -10,7 +10,6 @@ only offsets; the messages stay in their topic, and are read when a worker takes
 
     jobs.py          what workers and tools send and receive
     queues.py        the operations, which work on any broker of a cluster
-    gathering.py     combines the requests of workers that take one job at a time
     registry.py      which queues exist, kept in Meta
     coordinator.py   the queues of one partition of the internal topic: loading, creating, long polls
     served.py        a queue with its intake and its dead letters; from ready jobs to a response

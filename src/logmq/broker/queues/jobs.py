@@ -85,15 +85,6 @@ def check_worker(name: str) -> None:
         raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
 
 
-class TakenJob(Struct, frozen=True, gc=False):
-    """One job that a worker now holds."""
-
-    receipt: Receipt
-    attempt: int
-    record: BatchRecord
-    lock_ms: int
-
-
 class Taken(Struct, frozen=True, array_like=True):
     """Jobs of one partition, which a worker now holds under one lock."""
 
@@ -122,14 +113,6 @@ class Taken(Struct, frozen=True, array_like=True):
             value
             for position, header in batches.headers(self.data)
             for value in values(self.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
-        ]
-
-    def jobs(self) -> list[TakenJob]:
-        """The jobs one by one. Raises: as `records`."""
-        partition, token, lock_ms = self.partition, self.token, self.lock_ms
-        return [
-            TakenJob(Receipt(partition, offset, token), attempt, record, lock_ms)
-            for offset, attempt, record in zip(self.offsets, self.attempts, self.records(), strict=True)
         ]
 
 

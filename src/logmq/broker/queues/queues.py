@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
 from logmq.broker.queues.coordinator import QueueCoordinator
-from logmq.broker.queues.gathering import Gathering
 from logmq.broker.queues.job_list import NEVER
 from logmq.broker.queues.jobs import (
     Ack,
@@ -74,8 +73,6 @@ class Queues:
         self.coordinators = Coordinators(
             store, broker.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
         )
-        self.singly = Gathering(self)
-        """For workers that take and finish one job at a time. It costs a fraction of `take` and `acknowledge`."""
         self._broker = broker
         self._store = store
         self._registry = broker.queue_registry

@@ -100,31 +100,19 @@ async def test_an_acknowledgement_is_refused_as_a_whole(rig: Rig) -> None:
 
 
 @on_both_engines
-async def test_requests_that_arrive_together_are_answered_one_by_one(rig: Rig) -> None:
-    """Each worker gets its own job under its own name, and a wrong receipt or a client that left affects no other."""
+async def test_one_request_can_stand_for_several_workers(rig: Rig) -> None:
+    """Each holds its own job under its own name, and cannot acknowledge another's without the token."""
     await rig.create(partitions=2)
     await rig.send(b"a", b"b")
-    await rig.send(b"c", b"d", partition=1)
-    singly = rig.broker.queues.singly
-    takes = [singly.take(GROUP, TOPIC, f"w{number}") for number in range(5)]
-    takes.pop(1).cancel()
-    *jobs, nothing = await asyncio.gather(*takes)
-    await asyncio.sleep(1)
+    await rig.send(b"c", partition=1)
+    jobs = await rig.take(4, workers=["w0", "w1", "w2", "w3"])
+    await rig.restart()
     running = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.RUNNING)
-    assert {one.worker: one.record for one in running} == {
-        f"w{n}": job.record for n, job in zip((0, 2, 3), jobs, strict=True)
-    }
-    assert (nothing, await rig.counts()) == (None, (1, 0, 3, 0))
-    receipts = [job.receipt for job in jobs]
-    for some, expected in [
-        ([receipts[0], receipts[0]._replace(offset=7)], UnknownJob),
-        (receipts[1:2] * 2, JobFinished),
-    ]:
-        outcomes = await asyncio.gather(*[singly.done(GROUP, TOPIC, one) for one in some], return_exceptions=True)
-        assert list(map(type, outcomes)) == [type(None), expected]
-    assert [worker.name for worker in (await rig.report()).workers] == ["w3"]
-    with pytest.raises(UnknownTopic):
-        await singly.take(GROUP, "missing", "w")
+    holders = {one.id: one.worker for one in running}
+    assert [holders[job.id] for job in jobs] == ["w0", "w1", "w2"]
+    acks = [Ack(TOPIC, 0, [offset], Outcome.DONE) for offset in (0, 1)]
+    errors = await rig.broker.queues.acknowledge(GROUP, holders[0, 0], acks)
+    assert list(map(type, errors)) == [type(None), LockLost]
 
 
 @on_one_broker

@@ -42,7 +42,7 @@ class Job(HeldJob[T_co], eq=False):
 
     At the end of `with job:` it is done, unless the block has already acknowledged it. If the block raises an
     `Exception`, the job is retried with the exception as the reason, the traceback is logged, and **the program
-    continues after the block**. Ctrl-C, `SystemExit` and cancellation give the job back and end the program as usual.
+    continues after the block**. Ctrl-C and `SystemExit` give the job back, and then propagate.
 
     Any thread may acknowledge a job, once. `done`, `retry`, `reject` and `release` return when the broker has stored
     the outcome. They raise `LockLost` if the lock has expired, and `JobFinished` if the job already has an outcome.

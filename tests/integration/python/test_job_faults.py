@@ -229,7 +229,9 @@ def test_cancelled_tasks_keep_no_jobs(broker: Broker, name: str) -> None:
 # -- the programs around a worker --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("prelude", ["", "from gevent import monkey; monkey.patch_all()"])
+@pytest.mark.parametrize(
+    "prelude", ["", pytest.param("from gevent import monkey; monkey.patch_all()", marks=pytest.mark.long)]
+)
 def test_ctrl_c_gives_back_all_jobs(broker: Broker, name: str, prelude: str) -> None:
     """A process that was forked during a job, and has ended, changes nothing."""
     _, queue = filled(broker, name, b"a", b"b")

@@ -28,10 +28,14 @@ class JavaProgram:
         subprocess.run(["javac", "-cp", path, "-d", str(directory), str(SOURCES / f"{name}.java")], check=True)
         self._command = ["java", "-XX:TieredStopAtLevel=1", "-Xmx384m", *_OPENED, "-cp", path]
 
+    def command(self, *arguments: str, main: str | None = None) -> list[str]:
+        """The command line of the program, or of another class of its jars."""
+        return [*self._command, main or self._name, *arguments]
+
     @contextmanager
     def running(self, *arguments: str, main: str | None = None) -> Iterator[subprocess.Popen[bytes]]:
         """The program, or another class of its jars. In the end it is killed if it still runs."""
-        with subprocess.Popen([*self._command, main or self._name, *arguments]) as process:
+        with subprocess.Popen(self.command(*arguments, main=main)) as process:
             try:
                 yield process
             finally:

@@ -31,6 +31,11 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 TRANSACTIONS = "org.apache.kafka.tools.TransactionsCommand"
 LOG_DIRS = "org.apache.kafka.tools.LogDirsCommand"
 CLIENT_METRICS = "org.apache.kafka.tools.ClientMetricsCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
+SHARE_GROUPS = "org.apache.kafka.tools.consumer.group.ShareGroupCommand"
+SHARE_CONSUMER = "org.apache.kafka.tools.consumer.ConsoleShareConsumer"
+SHARE_LOAD = "org.apache.kafka.tools.ShareConsumerPerformance"
+SHARE_VERIFIER = "org.apache.kafka.tools.VerifiableShareConsumer"
 
 
 @pytest.fixture
@@ -75,6 +80,29 @@ def test_topics_records_and_groups(tool: Tool, topic_name: str) -> None:
     tool(GROUPS, "--delete", "--group", topic_name)
     tool(TOPICS, "--delete", "--topic", topic_name)
     assert topic_name not in tool(TOPICS, "--list").split()
+
+
+@pytest.mark.timeout(300)
+def test_share_groups(tool: Tool, topic_name: str) -> None:
+    """Set a group up, consume with each of the three share consumers, and look at the group, reset it and delete it."""
+    group, topic = ("--group", topic_name), ("--topic", topic_name)
+    tool(PRODUCER, *topic, typed="one\ntwo\nthree\n")
+    tool(CONFIGS, "--alter", *group, "--add-config", "share.auto.offset.reset=earliest,queue.backoff.ms=10")
+    assert "queue.backoff.ms=10 " in tool(CONFIGS, "--describe", *group)
+    assert tool(SHARE_CONSUMER, *topic, *group, "--max-messages", "3").split()[-3:] == ["one", "two", "three"]
+
+    assert topic_name in tool(SHARE_GROUPS, "--list").split()
+    assert tool(SHARE_GROUPS, "--describe", *group).split()[-4:] == [topic_name, "0", "3", "0"]
+    assert tool(SHARE_GROUPS, "--describe", "--state", *group).split()[-2:] == ["Empty", "0"]
+    tool(SHARE_GROUPS, "--reset-offsets", "--to-earliest", "--execute", *group, *topic)
+    assert tool(SHARE_GROUPS, "--describe", *group).split()[-4:] == [topic_name, "0", "0", "3"]
+
+    events = map(json.loads, tool(SHARE_VERIFIER, *topic, "--group-id", topic_name, "--max-messages", "3").splitlines())
+    assert sum(one["count"] for one in events if one["name"] == "offsets_acknowledged" and one["success"]) == 3
+    tool(SHARE_GROUPS, "--delete-offsets", *group, *topic)
+    assert ", 3, " in tool(SHARE_LOAD, *topic, *group, "--num-records", "3")
+    assert "successful" in tool(SHARE_GROUPS, "--delete", *group)
+    assert topic_name not in tool(SHARE_GROUPS, "--list").split()
 
 
 def test_the_offsets_topic(tool: Tool, broker: BrokerProcess, topic_name: str) -> None:

@@ -41,7 +41,10 @@ def uvarint(number: int) -> bytes:
 
 def gathered(frame: Frame, parts: list[bytes]) -> list[bytes]:
     """Join small pieces, keep large ones as they are, and put the header in place of the first."""
-    parts[0] = response_header(frame, sum(map(len, parts)))
+    size = sum(map(len, parts))
+    parts[0] = response_header(frame, size)
+    if size < _LARGE_PIECE_SIZE:
+        return [b"".join(parts)]
     pieces: list[bytes] = []
     small: list[bytes] = []
     for part in parts:

@@ -7,6 +7,7 @@ consumer closes it, or until the connection that opened it is lost. The jobs tha
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice
 from weakref import WeakKeyDictionary
@@ -17,11 +18,11 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.jobs import Outcome
 from logmq.errors import LogMQError
 from logmq.limits import GROUPS_SIZE_MAX, KIB
-from logmq.model import TopicPartition
+from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.share_messages import ShareRequest
-from logmq.protocols.kafka.topic_ids import TopicNames
+from logmq.protocols.kafka.topic_ids import TopicsById
 
 OPENING_EPOCH = 0
 CLOSING_EPOCH = -1
@@ -38,9 +39,7 @@ _PARTITION_SIZE = 100
 class ShareSession:
     """One consumer's session with this broker."""
 
-    __slots__ = ("context", "epoch", "group", "member", "partitions", "plain_offsets", "size")
-
-    def __init__(self, group: str, member: str, context: KafkaContext) -> None:
+    def __init__(self, group: str, member: str, context: KafkaContext, topics: TopicsById) -> None:
         self.group = group
         self.member = member
         self.context = context
@@ -52,6 +51,17 @@ class ShareSession:
         self.plain_offsets: dict[TopicPartition, dict[int, int]] = {}
         """For the jobs from plain topics: the queue's offset by the one that the consumer knows, oldest first."""
         self.size = 0
+        self.is_open = True
+        """False once it has been closed or replaced."""
+        self._topics = topics
+
+    def topic(self, id: bytes) -> TopicMetadata | None:
+        """The topic with this id; None if there is none."""
+        return self._topics.find(id, self.context.broker.topics)
+
+    def has(self, topics: Mapping[bytes, Mapping[int, object]]) -> bool:
+        """Whether all these partitions are in the session."""
+        return not any(indexes.keys() - self.partitions.get(id, ()) for id, indexes in topics.items())
 
     def note_plain(self, partition: TopicPartition, offsets: dict[int, int], count_max: int) -> None:
         """Remember the offsets of new jobs. Beyond `count_max` the oldest are forgotten: their locks have expired."""
@@ -78,12 +88,13 @@ class ShareSessions:
 
     def __init__(self) -> None:
         self._sessions: dict[tuple[str, str], ShareSession] = {}
+        self._topics = TopicsById()
         self._size = 0
         self._releasing: set[asyncio.Task[None]] = set()
 
     def open(self, request: ShareRequest, context: KafkaContext) -> ShareSession:
         """Open a session. It replaces an earlier one of the member, whose jobs stay locked. Raises: ApiError."""
-        session = ShareSession(request.group, request.member, context)
+        session = ShareSession(request.group, request.member, context, self._topics)
         if (earlier := self._sessions.get((request.group, request.member))) is not None:
             session.plain_offsets = earlier.plain_offsets
             self._remove(earlier)
@@ -106,14 +117,12 @@ class ShareSessions:
 
     def update(self, session: ShareSession, request: ShareRequest) -> None:
         """Add the partitions that a ShareFetch names, and remove those that it forgets. Raises: ApiError."""
+        if session.size and not request.forgotten and session.has(request.topics):
+            return
         changed = {}
         for id in request.topics.keys() | request.forgotten.keys():
-            before = session.partitions.get(id, [])
-            after = {*before, *request.topics.get(id, ())}.difference(request.forgotten.get(id, ()))
-            if len(after) != len(before) or id in request.forgotten:
-                changed[id] = sorted(after)
-        if session.size and not changed:
-            return
+            named = {*session.partitions.get(id, ()), *request.topics.get(id, ())}
+            changed[id] = sorted(named.difference(request.forgotten.get(id, ())))
         partitions = {id: indexes for id, indexes in {**session.partitions, **changed}.items() if indexes}
         count = sum(map(len, partitions.values()))
         size = _SESSION_SIZE + _PARTITION_SIZE * (count + 2 * len(partitions))
@@ -126,13 +135,9 @@ class ShareSessions:
         self._size += size - session.size
         session.partitions, session.size = partitions, size
 
-    def is_open(self, session: ShareSession) -> bool:
-        """Whether the session has been neither closed nor replaced."""
-        return self._sessions.get((session.group, session.member)) is session
-
     async def close(self, session: ShareSession) -> None:
         """Close a session and release its jobs. Their attempts count, since one may have made the consumer stop."""
-        if self.is_open(session):
+        if session.is_open:
             self._remove(session)
             await _release(session, Outcome.RETRY)
 
@@ -145,6 +150,7 @@ class ShareSessions:
 
     def _remove(self, session: ShareSession) -> None:
         del self._sessions[session.group, session.member]
+        session.is_open = False
         del session.context.on_close[session]
         self._size -= session.size
 
@@ -152,9 +158,8 @@ class ShareSessions:
 async def _release(session: ShareSession, outcome: Outcome) -> None:
     broker, partitions = session.context.broker, None
     if not broker.alone:  # the member keeps the jobs that it got from other brokers
-        names = TopicNames(broker)
-        named = [(names.find_bytes(id), indexes) for id, indexes in session.partitions.items()]
-        partitions = [TopicPartition(name, index) for name, indexes in named if name for index in indexes]
+        found = [(session.topic(id), indexes) for id, indexes in session.partitions.items()]
+        partitions = [TopicPartition(topic.name, index) for topic, indexes in found if topic for index in indexes]
     if broker.queue_registry.of_group(session.group):
         with suppress(LogMQError):  # then the locks expire
             await broker.queues.release_worker(session.group, session.member, outcome, partitions)

@@ -7,6 +7,7 @@ from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.topics import Topics
 from logmq.errors import LogMQError
 from logmq.model import TopicMetadata
 
@@ -21,6 +22,20 @@ _KNOWN: WeakKeyDictionary[BrokerCore, dict[int, str]] = WeakKeyDictionary()
 def topic_id(topic: TopicMetadata) -> UUID:
     """The id of a topic."""
     return UUID(int=_NAMESPACE | topic.id)
+
+
+class TopicsById:
+    """Looks up topics by the bytes of their ids, for requests that are too frequent for `TopicNames`."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[int, TopicMetadata] = {}
+        self._version: int | None = None
+
+    def find(self, id: bytes, topics: Topics) -> TopicMetadata | None:
+        """The topic with this id; None if there is none."""
+        if self._version != topics.version:
+            self._version, self._by_id = topics.version, {topic.id: topic for topic in topics}
+        return self._by_id.get(int.from_bytes(id) - _NAMESPACE)
 
 
 class TopicNames:
@@ -39,13 +54,7 @@ class TopicNames:
 
     def find(self, id: UUID) -> str | None:
         """The name of the topic with this id; None if there is none."""
-        return self._find(id.int - _NAMESPACE)
-
-    def find_bytes(self, id: bytes) -> str | None:
-        """The same for an id as it is sent."""
-        return self._find(int.from_bytes(id) - _NAMESPACE)
-
-    def _find(self, number: int) -> str | None:
+        number = id.int - _NAMESPACE
         name = self._by_id.get(number)
         if name is not None and self._is_still(name, number):
             return name

@@ -49,7 +49,6 @@ from logmq.protocols.kafka.share_sessions import (
     ShareSession,
     sessions_of,
 )
-from logmq.protocols.kafka.topic_ids import TopicNames
 from logmq.security.access import Operation, ResourceType
 
 _OUTCOMES = (Outcome.DONE, Outcome.DONE, Outcome.RETRY, Outcome.REJECT, Outcome.EXTEND)
@@ -120,14 +119,13 @@ def _failure(error: LogMQError, key: int, context: KafkaContext) -> Failure:
 class _Exchange:
     """One request of a session, and the answers for its partitions."""
 
-    __slots__ = ("_acknowledged_count", "_answers", "_context", "_key", "_names", "_request", "_session")
+    __slots__ = ("_acknowledged_count", "_answers", "_context", "_key", "_request", "_session")
 
     def __init__(self, key: int, request: ShareRequest, session: ShareSession, context: KafkaContext) -> None:
         self._key = key
         self._request = request
         self._session = session
         self._context = context
-        self._names = TopicNames(context.broker)
         self._acknowledged_count = 0
         self._answers: Answers = {id: {index: PartitionAnswer() for index in of} for id, of in request.topics.items()}
 
@@ -152,22 +150,23 @@ class _Exchange:
 
     def _topic(self, id: bytes) -> TopicMetadata:
         """A topic for which the group has a queue. Raises: UnknownTopicId, NotAuthorized, UnknownQueue."""
-        broker, group, name = self._context.broker, self._session.group, self._names.find_bytes(id)
-        if name is None:
+        broker, access, group = self._context.broker, self._context.access, self._session.group
+        topic = self._session.topic(id)
+        if topic is None:
             raise UnknownTopicId(id)
-        self._context.access.require(Operation.READ, ResourceType.TOPIC, name)
-        if name not in broker.queue_registry.of_group(group):  # a heartbeat creates it
-            raise UnknownQueue(group, name)
-        return broker.topics.get(name)
+        if access.limited:
+            access.require(Operation.READ, ResourceType.TOPIC, topic.name)
+        if topic.name not in broker.queue_registry.of_group(group):  # a heartbeat creates it
+            raise UnknownQueue(group, topic.name)
+        return topic
 
     async def _learn_of_queues(self) -> None:
         """Look for topics and queues that the request names, and that another broker may have just created."""
         broker = self._context.broker
         known = broker.queue_registry.of_group(self._session.group)
-        if any(self._names.find_bytes(id) not in known for id in self._request.topics):
+        if any(topic is None or topic.name not in known for topic in map(self._session.topic, self._request.topics)):
             with suppress(LogMQError):  # those that are still unknown are answered as such
                 await broker.groups.refresh_queues()
-            self._names = TopicNames(broker)
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
@@ -262,11 +261,11 @@ class _Exchange:
         take = TakeRequest(wanted, session.member, count_max, wait_ms, size_max=max(1, size_max), is_kafka=True)
         taken = await queues.take(session.group, take)
         try:
-            require_work(context.access, session.group, [one.topic for one in taken])
+            require_work(context.access, session.group, wanted)
         except NotAuthorized:
             await self._give_back(taken)
             raise
-        if taken and not sessions_of(context.broker).is_open(session):  # closed on another connection
+        if taken and not session.is_open:  # closed on another connection
             await self._give_back(taken)
             return []
         return taken

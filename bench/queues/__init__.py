@@ -1,1 +1,1 @@
-"""Work queues: single jobs beside other brokers, the latency of a waiting worker, and delayed jobs."""
+"""Work queues: workers and share consumers beside other brokers, a waiting worker's latency, and delayed jobs."""

@@ -11,12 +11,14 @@ from statistics import median
 from typing import Any
 
 from bench import machine
-from bench.queues import waiting
+from bench.kafka.brokers import APACHE, OWN, ApacheKafka, Broker, LogMQ
+from bench.queues import sharing, waiting
 from bench.queues.workers import LogMQJobs, NatsJobs, RabbitJobs, RedisJobs, jobs_per_second
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENDERS = {"logmq": LogMQJobs, "redis": RedisJobs, "nats": NatsJobs, "rabbitmq": RabbitJobs}
 WORKER_COUNT = 64
+SHARE_CONSUMER_COUNTS = (1, 4)
 
 
 def single_jobs(options: argparse.Namespace) -> dict[str, Any]:
@@ -36,6 +38,25 @@ def single_jobs(options: argparse.Namespace) -> dict[str, Any]:
     return {**figures, "goal_met": all(own >= median(rounds) for rounds in rates.values())}
 
 
+def share_consumers(options: argparse.Namespace) -> dict[str, Any]:
+    """Batches of 100 with one and with four consumers. LogMQ syncs each acknowledgement; Kafka does not."""
+    figures: dict[str, Any] = {}
+    brokers: list[Broker] = [LogMQ(), ApacheKafka()]
+    for broker in brokers:
+        figures[broker.name] = own = dict[str, Any](version=broker.version())
+        with tempfile.TemporaryDirectory(dir=options.directory) as path, broker.start(Path(path)) as server:
+            sharing.fill(server.address, options.share_jobs)
+            sharing.consume(server, "warm-up", 2, 2 * options.share_seconds)
+            for count in SHARE_CONSUMER_COUNTS:
+                own[f"{count} consumers"] = sharing.consume(server, f"g{count}", count, options.share_seconds)._asdict()
+            server.kill()
+    ratios = {
+        name: figures[OWN][name]["jobs_per_s"] / figures[APACHE][name]["jobs_per_s"]
+        for name in [f"{count} consumers" for count in SHARE_CONSUMER_COUNTS]
+    }
+    return {**figures, "ratios": ratios, "goal_met": min(ratios.values()) > 1}
+
+
 def latency(options: argparse.Namespace) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(dir=options.directory) as path:
         median_ms = waiting.latencies_ms(Path(path))
@@ -53,7 +74,7 @@ def delayed(options: argparse.Namespace) -> dict[str, Any]:
     return figures
 
 
-PARTS = {"single": single_jobs, "latency": latency, "delayed": delayed}
+PARTS = {"single": single_jobs, "share": share_consumers, "latency": latency, "delayed": delayed}
 
 
 def main() -> int:
@@ -63,6 +84,8 @@ def main() -> int:
     parser.add_argument("--peers", nargs="+", choices=CONTENDERS, default=list(CONTENDERS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--millions", nargs="+", type=int, default=[1, 10], help="how many delayed jobs")
+    parser.add_argument("--share-jobs", type=int, default=2_000_000, help="how many jobs share consumers find")
+    parser.add_argument("--share-seconds", type=float, default=6, help="how long they are measured at most")
     parser.add_argument("--directory", type=Path, default=ROOT / "data", help="where all brokers keep their data")
     parser.add_argument("--results", type=Path, default=ROOT / "bench" / "results")
     machine.add_options(parser)

@@ -47,6 +47,11 @@ def text() -> Inputs:
         "follow": b"FOLLOW t 0\n\nFOLLOW t/1 latest\nPING\n",
         "topics": b"CREATE t 3 retention.ms=7d format=batch\nALTER t 4\nDESCRIBE t\nTOPICS\nDROP t\n",
         "groups": b"COMMIT g t 4\nCOMMITTED g t\nGROUPS\nGROUP g\nFORGET g\n",
+        "jobs": b"TAKE g t\nTAKE g t count=5 wait=30s lock=1m worker=w%201 encoding=base64\nDONE g t 0-4-5f3a\n"
+        b"RETRY g t 0-4-5f3a delay=10s -- busy\nREJECT g t 0-4-5f3a -- no\nEXTEND g t 0-4-5f3a lock=5m\n"
+        b"CANCEL g t 0-4\n",
+        "send": b"SEND t -- a\nSEND t/1 delay=1s key=k dedup=1 -- b -- c\nSEND t due=1893456000000 length=3\na\nb\n"
+        b"SEND t delay=soon length=4\nPING\n",
         "others": b"PING\r\nHELP\nQUIT\n\n  \nNONSENSE\n",
         "long-line": b"PRODUCE t " + b"x" * 1200 + b"\nCONSUME " + b"y" * 1200 + b"\n",
     }
@@ -173,7 +178,8 @@ def http() -> Inputs:
         "/topics/t/search?text=a&from=earliest", "/groups", "/groups/g", "/groups/g/offsets", "/broker",
         "/broker/statistics", "/healthz",
         "/metrics", "/openapi.json", "/v3/clusters", "/topics/t/stream?offset=earliest", "/streams/t", "/v1/stream/t",
-        "/topics/t/records?timeout_ms=10000&offset=latest", "/docs", "/",
+        "/topics/t/records?timeout_ms=10000&offset=latest", "/docs", "/", "/queues", "/groups/w/settings",
+        "/groups/w/queues/t/jobs?state=ready&after=0-0&limit=5&decode=true",
     ]  # fmt: skip
     for path in reads:
         name = path.strip("/").partition("?")[0].replace("/", "-") or "front"
@@ -194,6 +200,14 @@ def http() -> Inputs:
     yield "commit", request("PUT /groups/g/offsets", b'{"offsets": [{"topic": "t", "partition": 0, "offset": 0}]}')
     yield "reset", request("POST /groups/g/reset", b'{"topic": "t", "to": "earliest"}')
     yield "alter", request("PATCH /topics/t", b'{"settings": {"retention.ms": null}}')
+    queue = "POST /groups/w/queues/t"
+    yield "produce-job", request("POST /topics/t/records", b'{"value": 1, "delay_ms": 5, "dedup_id": "a"}')
+    yield "take", request(f"{queue}/take?count=2&timeout_ms=10000&lock_ms=100&worker=w")
+    yield "done", request(f"{queue}/done", b'{"receipts": ["0-0-5f3a", "1-7-1"]}')
+    yield "retry", request(f"{queue}/retry", b'{"receipt": "0-0-5f3a", "delay_ms": 10, "reason": "busy"}')
+    yield "jobs-retry", request(f"{queue}/jobs/retry", b'{"states": ["dead", "delayed"]}')
+    yield "jobs-cancel", request(f"{queue}/jobs/cancel", b'{"ids": ["0-0", "1-99"]}')
+    yield "group-settings", request("PATCH /groups/w/settings", b'{"settings": {"queue.backoff.ms": "1s"}}')
     yield "drop", request("DELETE /topics/u")
     yield "stream-create", request("PUT /v1/stream/s", b"", b"Content-Type: text/plain")
     yield "stream-append", request("POST /v1/stream/s", b'"x"')

@@ -13,9 +13,10 @@ from itertools import islice
 from weakref import WeakKeyDictionary
 
 from kio.schema.errors import ErrorCode
+from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Outcome
+from logmq.broker.queues.jobs import Ack, Outcome
 from logmq.errors import LogMQError
 from logmq.limits import GROUPS_SIZE_MAX, KIB
 from logmq.model import TopicMetadata, TopicPartition
@@ -72,15 +73,17 @@ class ShareSession:
         for offset in list(islice(known, max(0, len(known) - count_max))):
             del known[offset]
 
-    def queue_offsets(self, partition: TopicPartition, offsets: list[int], *, keep: bool) -> list[int]:
-        """The queue's offsets for those in an acknowledgement. With `keep`, the jobs stay with the consumer."""
-        known = self.plain_offsets.get(partition)
-        if not known:
-            return offsets
-        found = [known.pop(offset, offset) for offset in offsets]
-        if keep:
-            known.update([pair for pair in zip(offsets, found, strict=True) if pair[0] != pair[1]])
-        return found
+    def for_queue(self, ack: Ack) -> Ack:
+        """The consumer's acknowledgement with the queue's offsets."""
+        known = self.plain_offsets.get(TopicPartition(ack.topic, ack.partition))
+        return replace(ack, offsets=[known.get(offset, offset) for offset in ack.offsets]) if known else ack
+
+    def note_applied(self, ack: Ack) -> None:
+        """Forget the offsets in the consumer's acknowledgement. Those that it renews become the newest."""
+        known = self.plain_offsets.get(TopicPartition(ack.topic, ack.partition), {})
+        removed = {offset: known.pop(offset) for offset in ack.offsets if offset in known} if known else {}
+        if ack.outcome is Outcome.EXTEND:
+            known.update(removed)
 
 
 class ShareSessions:

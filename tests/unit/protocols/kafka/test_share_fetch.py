@@ -90,13 +90,14 @@ async def stopped(staged: Stage) -> AsyncIterator[None]:
 
 
 async def test_messages_of_a_plain_topic_have_the_offsets_that_fetch_shows(staged: Stage) -> None:
-    """Every type of acknowledgement finds its job by that offset, and the offset calls understand it."""
+    """Every type of acknowledgement finds its job by that offset, also after a refusal. So do the offset calls."""
     consumer = await prepare(staged, b"one", b"", b"three" * 100, format=Format.PLAIN)
     fetched = (await staged.session().ask("fetch", 12, **fetch_fields("t", {0: 0}))).responses[0].partitions[0]
     taken = await consumer.fetch()
     assert records_of(taken.records) == records_of(fetched.records)
     one, two, three = [record.offset for record in records_of(taken.records)]
     assert acquired(taken) == f"{one}-{one}#1 {two}-{two}#1 {three}-{three}#1"
+    assert (await consumer.ack(f"{one}a", f"{three + 1}a")).error_code is ErrorCode.invalid_record_state
     assert (await consumer.ack(f"{one}n", f"{two}r")).error_code is ErrorCode.none
     again = await consumer.fetch(f"{one}a", f"{three}x")
     assert (again.acknowledge_error_code, acquired(again)) == (0, f"{two}-{two}#2")

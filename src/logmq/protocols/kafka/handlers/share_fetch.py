@@ -7,7 +7,7 @@ the queue. So a consumer loses no acknowledgement when a leader changes.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from kio.schema.errors import ErrorCode
@@ -183,16 +183,20 @@ class _Exchange:
                     continue
                 acks += found
                 answers += [self._answers[id][index]] * len(found)
-        session = self._session
-        try:
-            errors = await self._context.broker.queues.acknowledge(session.group, session.member, acks) if acks else []
-        except LogMQError as error:
-            errors = [error] * len(acks)
-        for answer, refusal in zip(answers, errors, strict=True):
-            if isinstance(refusal, InvalidJobRequest):  # the group does not allow renewals
+        for ack, answer, refusal in zip(acks, answers, await self._apply(acks) if acks else (), strict=True):
+            if refusal is None:
+                self._session.note_applied(ack)
+            elif isinstance(refusal, InvalidJobRequest):  # the group does not allow renewals
                 answer.ack_failure = self._failure(ApiError(ErrorCode.invalid_record_state, str(refusal)))
-            elif refusal is not None and answer.ack_failure is None:
+            elif answer.ack_failure is None:
                 answer.ack_failure = self._failure(refusal)
+
+    async def _apply(self, acks: list[Ack]) -> Sequence[LogMQError | None]:
+        session, queues = self._session, self._context.broker.queues
+        try:
+            return await queues.acknowledge(session.group, session.member, list(map(session.for_queue, acks)))
+        except LogMQError as error:
+            return [error] * len(acks)
 
     def _acks_of(self, topic: TopicMetadata, index: int, batches: list[AckBatch]) -> list[Ack]:
         """The batches of a partition as one acknowledgement for each outcome. Raises: UnknownPartition, ApiError."""
@@ -202,11 +206,8 @@ class _Exchange:
         if self._acknowledged_count > ACKNOWLEDGED_COUNT_MAX:
             reason = f"a request can acknowledge at most {ACKNOWLEDGED_COUNT_MAX} offsets"
             raise ApiError(ErrorCode.invalid_request, reason)
-        session, partition = self._session, TopicPartition(topic.name, index)
-        return [
-            Ack(topic.name, index, session.queue_offsets(partition, offsets, keep=outcome is Outcome.EXTEND), outcome)
-            for outcome, offsets in _by_outcome(batches, may_renew=self._request.is_renew).items()
-        ]
+        by_outcome = _by_outcome(batches, may_renew=self._request.is_renew)
+        return [Ack(topic.name, index, offsets, outcome) for outcome, offsets in by_outcome.items()]
 
     # -- fetching ----------------------------------------------------------------------------------------------------
 

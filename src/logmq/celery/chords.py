@@ -56,7 +56,10 @@ class Chord:
         checkpoint = self._checkpoint()
         headers = {"task": task_id, "index": "" if index is None else str(index)}
         end = self._parts.send(result, key=self._key, headers=headers, partition=checkpoint.partition).offset + 1
-        if (size := self._get(self._size_key)) is None or self._count(checkpoint, end) < int(size):
+        if (size := self._get(self._size_key)) is None:
+            return None
+        finished_max = checkpoint.finished + end - checkpoint.offset  # if all entries since then are this chord's
+        if finished_max < int(size) or self._count(checkpoint, end) < int(size):
             return None
 
         # A task that was delivered twice was counted twice, so the count is only an upper bound.

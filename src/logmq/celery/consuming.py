@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 import kombu
+from celery.worker import state
 
 import logmq
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
@@ -24,6 +25,8 @@ from logmq.celery.revocations import was_revoked
 
 _READY_MAX = 1000
 """Jobs that are taken ahead of their delivery, whatever the prefetch count."""
+_GATHER_S = 0.02
+"""For how long a worker that still has tasks to start puts off taking more, so that one request gets several."""
 
 
 class Taken(NamedTuple):
@@ -110,7 +113,12 @@ class JobTaker:
     def _let_go(self) -> None:
         with self._changed:
             self._held_count -= 1
-            self._changed.notify()
+            if self._room() == 1 or self._is_running_low():
+                self._changed.notify()
+
+    def _is_running_low(self) -> bool:
+        """Whether there is room for at least as many jobs as are waiting to start."""
+        return self._room() >= len(self._ready) + len(state.reserved_requests) - len(state.active_requests)
 
     def _room(self) -> int:
         room = _READY_MAX - len(self._ready)
@@ -120,10 +128,13 @@ class JobTaker:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: not self._topics or self._room() > 0)
+                self._changed.wait_for(lambda: not self._topics or self._is_running_low(), _GATHER_S)
                 count, topics = self._room(), self._topics
                 if not topics:
                     self._is_running = False
                     return
+            if count <= 0:  # the limit has been lowered meanwhile
+                continue
             try:
                 self._take(count, topics)
             except logmq.TimedOut:  # the client has logged the outage

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 import kombu
+from celery.worker import state
 from kombu.utils import json
 
 import logmq
@@ -43,6 +44,4 @@ def was_revoked(namespace: Namespace, message: kombu.Message) -> bool:
 
 def tell_worker(message: kombu.Message) -> None:
     """Make the worker of this process discard a task, with the usual result, event and signal."""
-    from celery.worker import state  # noqa: PLC0415 - only workers need it
-
     state.revoked.add(message.headers["id"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import kombu
@@ -65,17 +66,17 @@ class Channel(base.StdChannel):
         return self._transport.namespace.shared(TemporaryQueues)
 
     def close(self) -> None:
-        """Cancel all consumers, and give back the jobs that were not acknowledged."""
+        """Cancel all consumers, and give back the messages that were not acknowledged."""
         if self.connection is None:
             return
         self.connection = None
         self._transport.channels.remove(self)
         for tag in list(self._consumers):
             self.basic_cancel(tag)
+        with suppress(logmq.ClientClosed):  # the program is exiting
+            self.basic_recover()
         if self._taker is not None:
             self._taker.close()
-        self._jobs.clear()
-        self._records.clear()
 
     # -- declaring ---------------------------------------------------------------------------------------------------
 

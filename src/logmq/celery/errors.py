@@ -26,8 +26,11 @@ class ConnectionFailed(OperationalError):
 
 def kombu_error(error: Exception) -> OperationalError:
     """The error for Celery. A request that cannot work, such as a task that is too large, is not retried."""
-    is_login = isinstance(error, logmq.AuthenticationFailed | logmq.NotAuthenticated)
-    if isinstance(error, logmq.RequestError) and not is_login:
+    if isinstance(error, logmq.NotAuthenticated):
+        return ConnectionFailed("the broker requires a login: write a URL such as logmq://user:password@host:8080")
+    if isinstance(error, logmq.CannotConnect):
+        return ConnectionFailed(f"cannot reach a broker at {error.server}: {error.reason}")
+    if isinstance(error, logmq.RequestError) and not isinstance(error, logmq.AuthenticationFailed):
         return OperationalError(str(error))
     return ConnectionFailed(str(error))
 

@@ -61,8 +61,9 @@ class Publisher:
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""
-        with self._changed:
-            self._changed.wait_for(lambda: not (self._transient or self._is_sending), _FLUSH_WAIT_S)
+        if self._thread is not None and self._thread.is_alive():  # it is not after a fork
+            with self._changed:
+                self._changed.wait_for(lambda: not (self._transient or self._is_sending), _FLUSH_WAIT_S)
 
     def _routes(self, rows: dict[Binding, str], exchange: str, routing_key: str) -> list[_Route]:
         return [

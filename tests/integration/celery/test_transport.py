@@ -57,8 +57,8 @@ def test_any_queue_name_works(url: str) -> None:
         assert [bodies(connection, Queue(name)) for name in names] == [[name] for name in names]
 
 
-def test_prefetch_limits_what_a_consumer_holds(url: str, namespace: str, log: logmq.Client) -> None:
-    """An acknowledgement makes room for one more, and closing gives back the rest without counting an attempt."""
+def test_prefetch_limits_what_a_consumer_holds(url: str) -> None:
+    """An acknowledgement makes room for one more, and closing gives back the rest, marked as redelivered."""
     queue, received = Queue("work"), []
     with Connection(url) as connection:
         for number in range(5):
@@ -73,7 +73,9 @@ def test_prefetch_limits_what_a_consumer_holds(url: str, namespace: str, log: lo
         assert [message.payload for message in received] == [0, 1, 2]
     with Connection(url) as connection:
         eventually(lambda: queue(connection).queue_declare(passive=True).message_count == 4)
-        assert not queue(connection).get().delivery_info["redelivered"]
+        messages = list(iter(queue(connection).get, None))
+        found = {message.payload: message.delivery_info["redelivered"] for message in messages}
+        assert found == {1: True, 2: True, 3: False, 4: False}
 
 
 def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:

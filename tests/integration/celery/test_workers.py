@@ -215,7 +215,7 @@ def test_revoking(url: str, tmp_path: Path) -> None:
 
 @long
 def test_beat(url: str, tmp_path: Path) -> None:
-    """It sends its tasks, and no task that cleans up results."""
+    """It sends its tasks again and again."""
     schedule = {"tick": {"task": "record", "schedule": 0.2, "args": [str(tmp_path / "ticks")]}}
     with Project(url, beat_schedule=schedule) as project:
         project.worker()
@@ -266,6 +266,8 @@ def test_tls_and_logins(tmp_path: Path) -> None:
             assert chord([project.task("add").s(1, 2)], project.task("total").s())().get(WAIT_S) == 3
             stats = project.app.control.inspect(["one@test"], timeout=WAIT_S).stats()
             assert "horse" not in str(stats["one@test"]) + worker.stop()
+        with Project(url.replace("root:correct%20horse@", "")) as project:
+            pytest.raises(OperationalError, project.task("add").delay, 1, 2).match("requires a login")
         with Project(url.replace("correct", "wrong")) as project:
             for call in (lambda: project.task("add").delay(1, 2), lambda: project.app.AsyncResult("id").state):
                 with pytest.raises(OperationalError, match="password is wrong"):

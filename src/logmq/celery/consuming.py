@@ -19,10 +19,11 @@ from celery.worker import state
 import logmq
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
 from logmq.celery.following import start_thread
-from logmq.celery.messages import incoming
+from logmq.celery.messages import incoming, start_now
 from logmq.celery.namespace import Namespace
 from logmq.celery.revocations import was_revoked
 
+_DUE = "logmq-job-due"
 _READY_MAX = 1000
 """Jobs that are taken ahead of their delivery, whatever the prefetch count."""
 _GATHER_S = 0.02
@@ -159,7 +160,10 @@ class JobTaker:
             self._wake()
 
     def _taken(self, job: logmq.Job[bytes]) -> Taken:
-        message = incoming(job.value, job.headers, redelivered=job.attempt > 1)
+        headers = job.headers
+        message = incoming(job.value, headers, redelivered=job.attempt > 1)
+        if _DUE in headers:
+            start_now(message)
         return Taken(job, message, was_revoked(self._namespace, message))
 
     def _add(self, taken: list[Taken]) -> None:

@@ -6,7 +6,8 @@ The header `celery` has the rest as a JSON object: content type and encoding, he
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import kombu
@@ -14,6 +15,9 @@ from kombu.utils import json
 
 _ENVELOPE = "celery"
 _TRANSIENT = 1
+_DELAY_MAX = timedelta(days=36_500)
+_CLOCK_SKEW = timedelta(seconds=5)
+"""A task that is early by less than this waits in the worker, and keeps its exact ETA."""
 
 
 class Outgoing:
@@ -40,16 +44,24 @@ class Outgoing:
         return {_ENVELOPE: json.dumps({**self.envelope, "delivery_info": delivery_info})}
 
     @property
-    def due(self) -> datetime | None:
-        """The ETA of a task, if it is in the future. One that is malformed is left to the worker."""
-        eta = self.envelope["headers"].get("eta")
-        if not (self.is_task and isinstance(eta, str)):
-            return None
-        try:
-            due = datetime.fromisoformat(eta)
-        except ValueError:
-            return None
-        return due if due.tzinfo is not None and due > datetime.now(UTC) else None
+    def delay(self) -> timedelta | None:
+        """The time until the ETA of a task. Unlike a due time, it does not depend on the broker's clock."""
+        delay = _time_to_eta(self.envelope["headers"])
+        return min(delay, _DELAY_MAX) if delay > timedelta(0) else None
+
+
+def _time_to_eta(headers: Mapping[str, Any]) -> timedelta:
+    """Zero without an ETA. One that is malformed, or has no time zone, is left to the worker."""
+    if "task" in headers and headers.get("eta"):
+        with suppress(ValueError, TypeError):
+            return datetime.fromisoformat(headers["eta"]) - datetime.now(UTC)
+    return timedelta(0)
+
+
+def start_now(message: kombu.Message) -> None:
+    """Keep a worker from holding a task that the broker handed out early, as after `move_time` in a test."""
+    if _time_to_eta(message.headers) > _CLOCK_SKEW:
+        message.headers["eta"] = datetime.now(UTC).isoformat()
 
 
 def incoming(body: bytes | None, headers: Mapping[str, str | None], *, redelivered: bool) -> kombu.Message:

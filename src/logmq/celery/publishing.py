@@ -57,7 +57,7 @@ class Publisher:
         if not routes and message.is_task:
             _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
         for topic, key in routes:
-            topic.send(message.body, key=key, headers=headers, due=message.due)
+            topic.send(message.body, key=key, headers=headers, delay=message.delay)
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""

@@ -37,4 +37,4 @@ def test_a_project_tests_its_tasks_with_the_fixture(tmp_path: Path, with_django:
         (tmp_path / "settings.py").write_text("CELERY_BROKER_URL = CELERY_RESULT_BACKEND = 'unused://'")
     flags = ["--disable-plugin-autoload", "-p", "logmq.pytest_plugin", "-p", "no:cacheprovider"]
     code, output = run([str(Path(sys.executable).with_name("pytest")), *flags], cwd=tmp_path)
-    assert (code, "1 passed" in output) == (0, True), output
+    assert (code, "2 passed" in output) == (0, True), output

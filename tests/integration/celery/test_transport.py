@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 import pytest
 from kombu import Connection, Exchange, Queue
 from kombu.exceptions import ChannelError, OperationalError
@@ -82,7 +84,7 @@ def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:
     """It removes delayed tasks, too."""
     with Project(url) as project:
         project.task("add").delay(1, 2)
-        project.task("add").apply_async((1, 2), countdown=3600)
+        project.task("add").apply_async((1, 2), eta=datetime(9999, 1, 1, tzinfo=UTC))
         assert [project.app.control.purge(), project.app.control.purge()] == [2, 0]
 
 

@@ -266,8 +266,9 @@ def test_tls_and_logins(tmp_path: Path) -> None:
             assert chord([project.task("add").s(1, 2)], project.task("total").s())().get(WAIT_S) == 3
             stats = project.app.control.inspect(["one@test"], timeout=WAIT_S).stats()
             assert "horse" not in str(stats["one@test"]) + worker.stop()
-        with Project(url.replace("root:correct%20horse@", "")) as project:
-            pytest.raises(OperationalError, project.task("add").delay, 1, 2).match("requires a login")
+        anonymous = Project(url.replace("root:correct%20horse@", ""))
+        with anonymous, pytest.raises(OperationalError, match="requires a login"):
+            anonymous.task("add").delay(1, 2)
         with Project(url.replace("correct", "wrong")) as project:
             for call in (lambda: project.task("add").delay(1, 2), lambda: project.app.AsyncResult("id").state):
                 with pytest.raises(OperationalError, match="password is wrong"):

@@ -40,7 +40,7 @@ from logmq.protocols.client_identity import own_address, principal_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.heads import authority_of, check_head, has_body, without_upgrade
-from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
+from logmq.protocols.http.connection.output import EXTENSION, INPUT_ENDED, HttpOutput
 from logmq.protocols.http.connection.turns import Flow, Turn, answer, use_http_1_0
 from logmq.protocols.http.connection.websocket import UVICORN_LOG, SocketConnection
 from logmq.protocols.http.problems import (
@@ -53,7 +53,6 @@ from logmq.protocols.http.problems import (
     WrongVersion,
     problem_of,
 )
-from logmq.protocols.http.requests.long_poll import INPUT_ENDED
 
 _log = logging.getLogger(__name__)
 

@@ -15,6 +15,8 @@ from typing import Any, cast
 from logmq.protocols.client_identity import client_name
 
 EXTENSION = "logmq.output"
+INPUT_ENDED = "logmq.input_ended"
+"""A second extension: an event that is set when the client closes its side of the connection."""
 
 
 class HttpOutput:

@@ -12,10 +12,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive
 
 from logmq.errors import Unavailable
+from logmq.protocols.http.connection.output import INPUT_ENDED
 from logmq.protocols.http.context import HttpContext, context_of
-
-INPUT_ENDED = "logmq.input_ended"
-"""The extension of the ASGI scope behind `input_ended`."""
 
 _GRACE_PERIOD_S = 0.25
 """Work that takes less is always finished, so that a stopping broker still answers ordinary requests."""

@@ -15,12 +15,12 @@ HOUR_MS = 3600_000
 
 
 @pytest.mark.parametrize("partition_count", [1, 100])
-async def test_a_point_takes_two_requests_however_many_partitions_have_changed(site, partition_count):
+async def test_a_point_takes_three_requests_however_many_partitions_have_changed(site, partition_count):
     topic = await site.host.topics.create("t", format=Format.PLAIN, partition_count=partition_count)
     await site.host.store.append([make_append(one, [b"x"]) for one in topic.partitions()])
     site.bucket.requests.clear()
     await site.writer.ship()
-    assert site.bucket.requests == Counter(put=1, get=1)
+    assert site.bucket.requests == Counter(put=1, get=2)
 
 
 async def test_an_idle_broker_sends_nothing_but_to_delete_its_history(site):
@@ -103,3 +103,10 @@ async def test_a_resumed_restore_downloads_only_what_is_missing(site):
     await restore(site.bucket, found, host.disk, host.path)
     assert 0 < sum(fetched) < 15_000
     assert await (await host.start()).state() == await site.host.state()
+
+
+async def test_the_old_copy_is_deleted_after_everything_was_uploaded_again(site):
+    await site.ship("t", b"the message")
+    await site.join(afresh=True)
+    await site.wait(52 * HOUR_MS)
+    assert sum(data.count(b"the message") for data in site.bucket.objects.values()) == 1

@@ -8,9 +8,8 @@ from tests.simulation.seeds import more_at_length
 from logmq.model import TopicPartition
 from logmq.storage.local.backup import format
 from logmq.storage.local.backup.catalog import find_point
-from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.format import BackupError, BytesLost
 from logmq.storage.local.backup.restore import verify
-from logmq.storage.local.backup.tidying import BytesLost
 
 T = TopicPartition("t", 0)
 

@@ -55,3 +55,16 @@ async def test_a_stop_during_an_outage_says_that_the_backup_is_behind(site, capl
     site.clock.ms += 1
     await backup.close()
     assert "the latest changes are not in the backup" in caplog.text
+
+
+async def test_a_date_that_was_wrong_for_a_moment_does_not_stay_in_the_backup(site):
+    host, clock = site.host, site.clock
+    backup = ContinuousBackup(site.bucket, Note(host.disk), replace(CONFIG, backup_interval_ms=1), clock)
+    await backup.start(host.source)
+    for clock.wrong_by_ms in (365 * 86_400_000, 0):
+        clock.ms += 1000
+        await host.meta.change_entries("user", {"alice": str(clock.ms)})
+        await until(lambda: backup._covered.changes == host.source.now().changes)
+    await backup.close()
+    restored, outcome = await site.restore(clock.now_ms())
+    assert (outcome.point.time_ms, await restored.state()) == (clock.now_ms(), await host.state())

@@ -10,7 +10,7 @@ from tests.simulation.backup.host import Host
 
 from logmq.model import TopicPartition
 from logmq.storage.local.backup.catalog import find_point
-from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.format import BackupError, BytesLost
 from logmq.storage.local.backup.ownership import Refused, claim
 from logmq.storage.local.backup.restore import restore
 from logmq.storage.local.backup.stores import RetryingObjects
@@ -108,3 +108,42 @@ async def test_a_restore_never_overwrites_data(site):
     with pytest.raises(BackupError, match="has data already"):
         await restore(site.bucket, await find_point(site.bucket), site.host.disk, site.host.path)
     assert await site.host.read(TopicPartition("t", 0)) == [b"\0\0\0\x09backed up\0\0\0\x09only here"]
+
+
+async def test_a_backup_that_is_emptied_under_its_broker_is_uploaded_again(site):
+    await site.ship("t", b"before")
+    await site.wait(300_000, 300_000)
+    site.bucket.objects.clear()
+    with pytest.raises(BytesLost, match="is missing"):
+        await site.ship("t", b"after")
+    await site.join(afresh=True)
+    host, outcome = await site.restore()
+    assert (outcome.findings(), await host.state()) == ([], await site.host.state())
+
+
+async def test_two_brokers_with_the_same_generation_of_an_emptied_backup_are_not_mixed(site):
+    await site.ship("t", b"old")
+    site.bucket.objects.clear()
+    new = await site.new_host().start()
+    await new.put("t", *[b"new" * 300] * 3)
+    await (await new.join(site.bucket)).ship()
+    with pytest.raises(BytesLost):
+        await site.ship("t", *[b"old" * 300] * 10)
+    host, outcome = await site.restore()
+    assert (outcome.findings(), await host.state()) == ([], await new.state())
+    await assert_refused(site, site.host, "another broker has taken it over")
+
+
+@pytest.mark.parametrize("name", ["journal.2", "compaction", "t.index"])
+async def test_any_file_of_a_broker_counts_as_data(site, name):
+    host = site.new_host()
+    host.disk.create(name)
+    with pytest.raises(BackupError, match="has data already"):
+        await restore(site.bucket, await find_point(site.bucket), host.disk, host.path)
+
+
+async def test_a_restore_leaves_other_files_alone(site):
+    host = site.new_host()
+    (host.path / "meta.sqlite.bak").write_text("saved")
+    await restore(site.bucket, await find_point(site.bucket), host.disk, host.path)
+    assert (host.path / "meta.sqlite.bak").read_text() == "saved"

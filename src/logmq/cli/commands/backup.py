@@ -60,15 +60,16 @@ async def _copy(server: Address, url: str) -> None:
     objects = giving_up(await connect_to_write(url))
     if await list_objects(objects, STATES):
         raise BackupError(f"{url} has a backup already, which is never overwritten: choose another path")
-    generation = await claim(objects, token_hex(8))
+    token = token_hex(8)
+    generation = await claim(objects, token)
     with progress("copying", None, unit="bytes") as shown:
         async with HttpLink(server, CONNECT_TIMEOUT_S) as link, aclosing(backup_objects(link, generation)) as made:
             async for name, data in made:
                 if name.startswith(STATES):
-                    await check_generation(objects, generation)
+                    await check_generation(objects, generation, token)
                 await objects.put(name, data)
                 shown.advance(len(data), len(data))
-    await check_generation(objects, generation)
+    await check_generation(objects, generation, token)
     _, found = await open_point(url)
     click.echo(f"copied to {url}: {describe(found.point, restoring.select(found.point, ()))}", err=True)
 

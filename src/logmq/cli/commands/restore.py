@@ -26,7 +26,7 @@ from logmq.storage.local.files import Directory
     default=DATA_DIR,
     envvar="LOGMQ_DATA_DIR",
     show_envvar=True,
-    help="The directory to restore into. It must be new or empty.",
+    help="The directory to restore into. It must not have a broker's files.",
 )
 @until_option
 @click.option("topics", "--topic", type=TopicName(), multiple=True, help="Restore only this topic; can be repeated.")

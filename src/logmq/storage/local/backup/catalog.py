@@ -112,6 +112,11 @@ def show_time(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
+async def find_point_to_continue(objects: Objects) -> Found | None:
+    """As `find_point`, for a directory that has been backed up: objects without any state are not worth protecting."""
+    return await find_point(objects) if await list_objects(objects, STATES) else None
+
+
 class _Search:
     """One attempt to find a point: the last state before it, and the changes from there on."""
 
@@ -129,12 +134,13 @@ class _Search:
         if changes and (not states or changes[-1].generation > states[-1].generation):
             self.problems.append(f"the objects in {STATES} for generation {changes[-1].generation} are missing")
         early = [state for state in states if not self._is_too_late(state.detail)]
+        earliest_ms = min([state.detail for state in states], default=0)
         if states and not early:
-            raise BackupError(f"the backup reaches back only to {show_time(states[0].detail)}; choose a later time")
+            raise BackupError(f"the backup reaches back only to {show_time(earliest_ms)}; choose a later time")
         for state in reversed(early):
             if points := await self._read_points(state.name):
                 following = [one for one in changes if one.generation == state.generation and one.detail > state.number]
-                return Found(await self._follow(points[0], following), states[0].detail, self.problems)
+                return Found(await self._follow(points[0], following), earliest_ms, self.problems)
         return None
 
     async def _read_points(self, name: str) -> list[Point]:
@@ -153,6 +159,8 @@ class _Search:
             some = names[start : start + BACKUP_DOWNLOADS_MAX]
             contents = await asyncio.gather(*[self._read_points(one.name) for one in some])
             for one, changes in zip(some, contents, strict=True):
+                if any(change.token != point.token for change in changes):
+                    continue  # from a broker whose backup was emptied, before it noticed
                 if one.number == listed + 2:  # its change is repeated in this object, but not its bytes
                     self.problems.append(f"{recent_name(one.generation, listed + 1)} is missing")
                 listed = max(listed, one.detail)

@@ -11,17 +11,17 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 
-from logmq.clock import Clock
+from logmq.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
 from logmq.limits import BACKUP_UPLOADS_MAX
-from logmq.storage.local.backup.catalog import Found, find_point, show_time
-from logmq.storage.local.backup.format import BackupError
+from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
+from logmq.storage.local.backup.format import BackupError, BytesLost
 from logmq.storage.local.backup.ownership import Note
 from logmq.storage.local.backup.restore import has_data, restore, select, size_of
 from logmq.storage.local.backup.source import Moment, Source
 from logmq.storage.local.backup.stores import RetryingObjects, connect_to_write, giving_up
-from logmq.storage.local.backup.tidying import BytesLost, Tidier
+from logmq.storage.local.backup.tidying import Tidier
 from logmq.storage.local.backup.writer import Writer, admit
 from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.objects.connecting import directory_of, open_objects
@@ -72,7 +72,7 @@ class ContinuousBackup:
         url = config.backup or ""
         try:
             objects = open_objects(url)
-            found = await _look(url, Note(directory))
+            found = await _look(url, is_known=Note(directory).exists and has_data(directory))
             restored = ""
             if found is not None and config.backup_restore and not has_data(directory):
                 restored = await _restore(objects, found, directory, clock)
@@ -134,28 +134,31 @@ class ContinuousBackup:
         while True:
             try:
                 writer = await Writer.join(self._objects, source, self._note, afresh=afresh, uploads_max=uploads_max)
-                await self._write(writer)
-                return
+                afresh = False
+                if await self._write(writer):
+                    return
             except BytesLost as error:
                 _log.error("the backup is damaged, so everything is uploaded again", extra={"reason": str(error)})
-                afresh = True
+                self._state, self._covered, afresh = "starting", Moment(self._covered.time_s, (-1, -1)), True
+                await self._pause(self._config.backup_interval_ms / 1000)
             except Exception as error:
-                afresh = False
                 self._report("refused" if isinstance(error, BackupError) else "failing", error)
                 if await self._pause(_REJOIN_S):
                     return
 
-    async def _write(self, writer: Writer) -> None:
-        """Ship until the broker stops. Raises: BackupError, BytesLost."""
+    async def _write(self, writer: Writer) -> bool:
+        """Ship until the broker stops (True), or another generation has to begin. Raises: BackupError, BytesLost."""
         tidier = Tidier(self._objects, writer.uploads, self._clock, self._config.backup_retention_ms)
         tidying: asyncio.Task[None] | None = None
         loop, is_last = asyncio.get_running_loop(), False
         try:
             while True:
                 due_s = loop.time() + self._config.backup_interval_ms / 1000
+                if writer.point is not None and self._clock.now_ms() < writer.point.time_ms - DATE_CHANGE_MIN_MS:
+                    return False  # the clock was set back, and the times of a generation never go back
                 await self._ship(writer)
                 if is_last:
-                    return
+                    return True
                 if tidying is not None and tidying.done():
                     tidying = tidying.result()
                 if tidying is None and writer.point is not None and tidier.is_due(writer.point):
@@ -208,21 +211,21 @@ class ContinuousBackup:
         return {"backup": self._url, "reason": reason, "behind_s": round(self.statistics().lag_s)}
 
 
-async def _look(url: str, note: Note) -> Found | None:
-    """Test the store, and find its newest point. A directory that has a backup need not wait for a store that is away.
+async def _look(url: str, *, is_known: bool) -> Found | None:
+    """Test the store, and find its newest point. A directory that has been backed up need not wait for the store.
 
     Raises: StartupError.
     """
     try:
-        async with asyncio.timeout(_CONNECT_S if note.exists else None):
+        async with asyncio.timeout(_CONNECT_S if is_known else None):
             objects = await connect_to_write(url)
     except TimeoutError:
         return None
     except StartupError as error:
-        if note.exists and isinstance(error.__cause__, ServiceTimeout) and not is_refusal(error.__cause__):
+        if is_known and isinstance(error.__cause__, ServiceTimeout) and not is_refusal(error.__cause__):
             return None
         raise
-    return await find_point(giving_up(objects))
+    return await (find_point_to_continue if is_known else find_point)(giving_up(objects))
 
 
 async def _restore(objects: Objects, found: Found, directory: Directory, clock: Clock) -> str:

@@ -51,6 +51,10 @@ class BackupError(StartupError):
     """A backup cannot be written or restored as things are."""
 
 
+class BytesLost(BackupError):
+    """An object is missing or damaged, and the newest point may need it. Everything should be uploaded again."""
+
+
 class ObjectDamaged(Exception):
     """An object's header does not match its checksum."""
 
@@ -107,7 +111,7 @@ class Point(Struct, frozen=True):
     next_stream: int
     """All streams that begin later have this id or a higher one."""
     deletions: int
-    """Grows whenever streams go out of use."""
+    """Grows whenever streams go out of use during the generation."""
     logs: dict[TopicPartition, StoredLog | None]
     rows: dict[str, str | None]
     """The contents of `meta.sqlite`; see `SqliteMeta.frozen`."""
@@ -192,9 +196,9 @@ def decode_header(data: bytes) -> Header:
     return msgspec.msgpack.decode(bytes(cramjam.zstd.decompress(header)), type=Header)
 
 
-def first_stream(generation: int) -> int:
-    """The lowest id of a generation's streams."""
-    return generation << _STREAM_BITS
+def first_stream(generation: int, token: str) -> int:
+    """The lowest id of a generation's streams. The token keeps two writers apart even if their backup was emptied."""
+    return (generation << _STREAM_BITS) + (int(token, 16) >> (4 * len(token) - _STREAM_BITS + 1))
 
 
 def generation_of(stream: int) -> int:

@@ -1,9 +1,10 @@
 """Which directory may write to a backup: one at a time, and only one that has everything in the backup.
 
 **Generations.** A broker claims the next generation when it starts, and writes only objects with that number in their
-names, so what two brokers write is never mixed. A point counts once its writer has seen, after writing it, that there
-is no later generation. A claim needs no conditional request, which not all stores have: the claimant writes an object
-with a random token, and owns the generation if a listing then shows no other. Of two claimants, at least one sees both.
+names, so what two brokers write is never mixed. A point counts once its writer has seen, after writing it, that its
+claim is still there, and no later generation. A claim needs no conditional request, which not all stores have: the
+claimant writes an object with a random token, and owns the generation if a listing then shows no other. Of two
+claimants, at least one sees both.
 
 **The note.** Before each point, the broker writes the token and the point's number to the file `backup` in its data
 directory; a restore writes those of the point that it has restored. So a directory whose note lacks the backup's newest
@@ -19,7 +20,7 @@ from contextlib import suppress
 import msgspec
 
 from logmq.storage.local.backup.catalog import show_time
-from logmq.storage.local.backup.format import BackupError, Point
+from logmq.storage.local.backup.format import BackupError, BytesLost, Point
 from logmq.storage.local.compaction import checked
 from logmq.storage.local.files import Files
 from logmq.storage.local.names import BACKUP
@@ -94,8 +95,13 @@ async def claim(objects: Objects, token: str, after: int = 0) -> int:
             return generation
 
 
-async def check_generation(objects: Objects, generation: int) -> None:
-    """Check that nobody has begun a later generation. Raises: Refused."""
+async def check_generation(objects: Objects, generation: int, token: str) -> None:
+    """Check that a generation is still the last. Raises: Refused; BytesLost, if somebody has emptied the backup."""
+    own = f"{_CLAIMS}{generation:08}/{token}"
+    try:
+        await objects.get(own, 0, 1)
+    except ObjectMissing:
+        raise BytesLost(f"{own} is missing, so objects of the backup were deleted") from None
     with suppress(ObjectMissing):
         await objects.get(_generation_name(generation + 1), 0, 1)
         raise Refused("another broker has taken over the backup; stop one of them, or give --backup another path")

@@ -42,7 +42,17 @@ from logmq.storage.local.files import Directory, File, Files
 from logmq.storage.local.index import ENTRY_SIZE, HEADER_SIZE, IndexEntry, encode_entry, encode_header
 from logmq.storage.local.journal import create_journal_file
 from logmq.storage.local.meta import SqliteMeta
-from logmq.storage.local.names import BACKUP, CHECKPOINT, META, RESTORING, index_name, log_name, parse_segment
+from logmq.storage.local.names import (
+    BACKUP,
+    CHECKPOINT,
+    COMPACTION,
+    META,
+    RESTORING,
+    index_name,
+    log_name,
+    parse_journal,
+    parse_segment,
+)
 from logmq.storage.local.opened import OpenFiles
 from logmq.storage.local.recovery.inventory import DamagedRange
 from logmq.storage.local.recovery.repair import read_records, scan
@@ -79,7 +89,9 @@ class Outcome(Struct, frozen=True):
 def has_data(files: Files) -> bool:
     """Whether a directory has any of a broker's files, other than those of an unfinished restore."""
     names = files.sizes()
-    return RESTORING not in names and any(name in (META, CHECKPOINT) or parse_segment(name) for name in names)
+    return RESTORING not in names and any(
+        name in (META, CHECKPOINT, COMPACTION) or parse_segment(name) or parse_journal(name) for name in names
+    )
 
 
 async def restore(
@@ -165,8 +177,8 @@ def _begin(files: Files, opened: OpenFiles, logs: Mapping[TopicPartition, Stored
     for name in sorted(sizes.keys() - names):
         if name == BACKUP or parse_segment(name):  # it was restoring another point
             files.unlink(name)
-    for file in path.glob(f"{META}*"):
-        file.unlink()
+    for suffix in ("", "-wal", "-shm"):
+        (path / f"{META}{suffix}").unlink(missing_ok=True)
     for name in names:
         opened.create(name)
     return {name: sizes[name] for name in names if name in sizes}

@@ -69,8 +69,8 @@ class Shipper:
         self._source = source
         self._uploads = uploads
         self._base = base
-        self._next_stream = first_stream(uploads.generation)
-        self._deletions = 0 if base is None else base.deletions + 1
+        self._next_stream = first_stream(uploads.generation, token)
+        self._deletions = 0
         self.point = Point(uploads.generation, token, 0, 0, 0, self._next_stream, self._deletions, {}, {})
         """All of the last point."""
         self._versions: dict[TopicPartition, Version] = {}
@@ -218,7 +218,7 @@ class Shipper:
             del self._copies[partition]
         self._deletions += any(_loses_streams(last.logs.get(partition), log) for partition, log in logs.items())
         rows = {} if snapshot.rows is self._rows else _difference(self._rows, snapshot.rows)
-        time_ms = max(snapshot.time_ms, last.time_ms, 0 if self._base is None else self._base.time_ms)
+        time_ms = max(snapshot.time_ms, last.time_ms)
         self._rows, self._base = snapshot.rows, None
         return Point(
             *(last.generation, last.token, last.number + 1, time_ms, snapshot.commit),

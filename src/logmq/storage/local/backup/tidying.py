@@ -24,6 +24,7 @@ from logmq.storage.local.backup.format import (
     PACKS,
     RECENT,
     STATES,
+    BytesLost,
     ObjectDamaged,
     ObjectName,
     Point,
@@ -46,10 +47,6 @@ _HISTORY_ENTRIES_MAX = 20_000
 """Segments and rows in one object of history/, which is built in memory."""
 
 
-class BytesLost(Exception):
-    """An object is missing or damaged, and the newest point may need it. Everything should be uploaded again."""
-
-
 class Tidier:
     """Tidies up for the owner of one generation, also what earlier ones have left."""
 
@@ -63,8 +60,8 @@ class Tidier:
         self._merge_due_s = self._expiry_due_s = self._sweep_due_s = clock.monotonic() + MERGE_INTERVAL_S
         self._work_due_ms: float = 0
         """The date from which expiry has something to do."""
-        self._swept: int | None = None
-        """The `deletions` of the oldest point at the last sweep."""
+        self._swept: tuple[int, int] | None = None
+        """The generation and the `deletions` of the oldest point at the last sweep."""
 
     def is_due(self, newest: Point) -> bool:
         """Whether `tidy` has anything to do."""
@@ -84,7 +81,7 @@ class Tidier:
             self._merged, self._work_due_ms = newest.number, 0
         if self._is_expiry_due():
             self._expiry_due_s = self._clock.monotonic() + EXPIRY_INTERVAL_S
-            states = await self._expire()
+            states = await self._expire(newest)
             is_swept = await self._sweep(states, newest)
             small = [one for one in await list_objects(self._objects, PACKS) if one.detail < BACKUP_PACK_SIZE // 2]
             if len(small) >= _SMALL_PACKS_MAX:
@@ -96,10 +93,10 @@ class Tidier:
         sweep_ms = self._clock.now_ms() + (self._sweep_due_s - self._clock.monotonic()) * 1000
         return expiry_ms if is_swept else min(expiry_ms, sweep_ms)
 
-    async def _delete(self, names: Sequence[ObjectName]) -> None:
+    async def _delete(self, names: Sequence[ObjectName], newest: Point) -> None:
         """Delete objects that are not needed. A generation that begins after the check does not need them either."""
         if names:
-            await check_generation(self._objects, self._uploads.generation)
+            await check_generation(self._objects, newest.generation, newest.token)
             await self._objects.delete([one.name for one in names])
 
     # -- merging -----------------------------------------------------------------------------------------------------
@@ -120,8 +117,9 @@ class Tidier:
         await repacking.flush()
         await history.flush()
         if newest.number > 1:
+            await check_generation(self._objects, newest.generation, newest.token)
             await self._uploads.put_state(newest)
-        await self._delete(recent)
+        await self._delete(recent, newest)
 
     async def _replace_packs(self, packs: list[ObjectName], newest: Point, is_needed: Callable[[int], bool]) -> None:
         repacking = _Repacking(self._objects, self._uploads, newest)
@@ -131,25 +129,25 @@ class Tidier:
                 if (stored := await repacking.open(one)) is not None:
                     await repacking.add(stored, is_needed)
             await repacking.flush()
-            await self._delete(some)
+            await self._delete(some, newest)
 
     # -- deleting ----------------------------------------------------------------------------------------------------
 
-    async def _expire(self) -> list[ObjectName]:
+    async def _expire(self, newest: Point) -> list[ObjectName]:
         """Delete what precedes the last state before the window. Returns the remaining states."""
         states = await list_objects(self._objects, STATES)
         start_ms = self._clock.now_ms() - self._window_ms
         first = max([one[:2] for one in states if one.detail <= start_ms], default=(0, 0))
         history = await list_objects(self._objects, HISTORY)
-        await self._delete([one for one in states if one[:2] < first])
-        await self._delete([one for one in history if (one.generation, one.detail) <= first])
+        await self._delete([one for one in states if one[:2] < first], newest)
+        await self._delete([one for one in history if (one.generation, one.detail) <= first], newest)
         return [one for one in states if one[:2] >= first]
 
     async def _sweep(self, states: list[ObjectName], newest: Point) -> bool:
         """Remove the streams that went out of use before the oldest state. Returns False if that has to wait."""
         generations = [list(group) for _, group in groupby(states, key=attrgetter("generation"))]
         oldest = await self._read_first(generations[0]) if generations else None
-        if oldest is None or oldest.deletions == self._swept:
+        if oldest is None or (oldest.generation, oldest.deletions) == self._swept:
             return True
         if self._clock.monotonic() < self._sweep_due_s:
             return False
@@ -169,7 +167,7 @@ class Tidier:
             if stored is None or not all(is_needed(piece.stream) for piece in stored.header.pieces):
                 affected.append(one)
         await self._replace_packs(affected, newest, is_needed)
-        self._swept = oldest.deletions
+        self._swept = oldest.generation, oldest.deletions
         return True
 
     async def _read_first(self, states: list[ObjectName]) -> Point | None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from secrets import token_hex
 
-from logmq.storage.local.backup.catalog import Found, find_point
-from logmq.storage.local.backup.format import Point, encode_header, recent_name
+from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, list_objects
+from logmq.storage.local.backup.format import HISTORY, PACKS, RECENT, Point, encode_header, recent_name
 from logmq.storage.local.backup.ownership import Note, check_generation, claim, refusal
 from logmq.storage.local.backup.packing import Pack, Uploads
 from logmq.storage.local.backup.shipping import Shipper
@@ -37,7 +37,10 @@ class Writer:
         """
         before = await find_admitted(objects, source, note)
         token = token_hex(8)
-        generation = await claim(objects, token, 0 if before is None else before.point.generation)
+        # If the backup was emptied while it was written, objects of a generation may have outlived its claim.
+        left = [] if before else [one for kind in (RECENT, HISTORY, PACKS) for one in await list_objects(objects, kind)]
+        last = before.point.generation if before else max([one.generation for one in left], default=0)
+        generation = await claim(objects, token, last)
         found = await find_admitted(objects, source, note)  # again: until the claim, its last writer could add to it
         base = None if found is None or found.problems or afresh else found.point
         uploads = Uploads(objects, generation, uploads_max)
@@ -65,19 +68,19 @@ class Writer:
         await self._source.in_thread(self._note.write, change.token, change.number)
         if self._last_change is None:
             await self.uploads.put_pack(rest)
-            await check_generation(objects, generation)  # the first upload may have taken hours
+            await check_generation(objects, generation, change.token)  # the first upload may have taken hours
             await self.uploads.put_state(change)
         else:
             # With the change before it, so that the loss of one object is the loss of its bytes only.
             changes = [self._last_change, change] if self._last_change.number > 1 else [change]
             header = await self._source.in_thread(encode_header, changes, rest.pieces)
             await objects.put(recent_name(generation, change.number), header, *rest.buffers)
-        await check_generation(objects, generation)
+        await check_generation(objects, generation, change.token)
 
 
 async def find_admitted(objects: Objects, source: Source, note: Note) -> Found | None:
     """The newest point of a backup that this directory may continue. Raises: BackupError, Refused."""
-    found = await find_point(objects)
+    found = await (find_point_to_continue if note.exists else find_point)(objects)
     if found is not None:
         await admit(found.point, source, note)
     return found

@@ -126,7 +126,7 @@ class UnknownGroup(RequestError):
     """No group has this name: none has members or has committed an offset under it."""
 
     def __init__(self, group: str) -> None:
-        super().__init__(f"there is no group {group!r}; its first member or committed offset creates it")
+        super().__init__(f"there is no group {group!r}; its first member, worker or committed offset creates it")
         self.group = group
 
 

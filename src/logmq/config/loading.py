@@ -13,6 +13,8 @@ from logmq.errors import InvalidConfig
 T = TypeVar("T")
 
 _CONFIG_VARIABLE = "LOGMQ_CONFIG"
+_JOB_PREFIX = "LOGMQ_JOB_"
+"""Of the variables that `logmq work` sets for its command, which may start a broker itself."""
 _OTHER_VARIABLES = frozenset({_CONFIG_VARIABLE, "LOGMQ_SERVER", "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE"})
 """LogMQ's variables that are not settings of the broker, and must not prevent its start."""
 
@@ -80,7 +82,8 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     by_variable = {setting.variable: setting for setting in SETTINGS.values()}
     values: dict[str, Any] = {}
     for variable, text in environ.items():
-        if not variable.startswith("LOGMQ_") or variable in _OTHER_VARIABLES or not text:
+        is_other = variable in _OTHER_VARIABLES or variable.startswith(_JOB_PREFIX)
+        if not variable.startswith("LOGMQ_") or is_other or not text:
             continue
         if re.match(_SERVICE_LINK, f"{variable}={text}"):
             continue

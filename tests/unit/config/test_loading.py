@@ -93,8 +93,8 @@ def test_every_setting_takes_its_default_from_every_source(tmp_path: Path) -> No
 
 
 def test_empty_variables_and_those_of_other_commands_do_not_count() -> None:
-    """An empty LOGMQ_PORT is unset, and LOGMQ_SERVER belongs to the client commands."""
-    environ = {"LOGMQ_PORT": "", "LOGMQ_SERVER": "example.com:1", "PATH": "/bin"}
+    """An empty LOGMQ_PORT is unset, and LOGMQ_SERVER and LOGMQ_JOB_ID belong to the client commands."""
+    environ = {"LOGMQ_PORT": "", "LOGMQ_SERVER": "example.com:1", "LOGMQ_JOB_ID": "0-17", "PATH": "/bin"}
     assert load_config({}, environ) == Config()
 
 

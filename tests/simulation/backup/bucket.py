@@ -87,5 +87,6 @@ class Connection:
         return await self._ask(lambda: self._bucket.names(prefix), changes=False)
 
     async def delete(self, names: Iterable[str]) -> None:
-        for name in names:  # not all at once
-            await self._ask(lambda name=name: self._bucket.delete([name]), changes=True)
+        names = list(names)
+        for some in (names[::2], names[1::2]):  # not all at once
+            await self._ask(lambda some=some: self._bucket.delete(some), changes=True)

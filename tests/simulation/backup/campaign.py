@@ -58,7 +58,8 @@ class Process:
         if not self._steps_left:
             raise PowerCut
         rng = self.campaign.rng
-        if self._may_work and rng.random() < (0.25 if self._is_shipping else 0.03):
+        if self._may_work and self.campaign.work_left and rng.random() < (0.25 if self._is_shipping else 0.03):
+            self.campaign.work_left -= 1
             for _ in range(rng.randint(1, 3)):
                 await self.host.work()
             if not self._is_shipping and self.writer is not None:
@@ -109,6 +110,8 @@ class Campaign:
         self.promised: set[int] = set()
         """The times of the points that were reported as backed up."""
         self.counts: Counter[str] = Counter()
+        self.work_left = 0
+        """Interruptions in this step. Work makes requests, and requests make work, so they need a limit."""
         self._late: list[Callable[[], Awaitable]] = []
         self._hosts: list[Host] = []
 
@@ -129,6 +132,7 @@ class Campaign:
                 self.process = Process(self, await self._new_host().start())
                 await self._ship()
                 for step in self.rng.choices(list(steps), list(steps.values()), k=step_count):
+                    self.work_left = 10
                     await step()
                 await self._check()
                 outcome = await verify(self.bucket, await find_point(self.bucket))

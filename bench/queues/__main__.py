@@ -46,7 +46,7 @@ def share_consumers(options: argparse.Namespace) -> dict[str, Any]:
         figures[broker.name] = own = dict[str, Any](version=broker.version())
         with tempfile.TemporaryDirectory(dir=options.directory) as path, broker.start(Path(path)) as server:
             sharing.fill(server.address, options.share_jobs)
-            sharing.consume(server, "warm-up", 2, 2 * options.share_seconds)
+            sharing.consume(server, "warm-up", 4, 3 * options.share_seconds)  # for the JVM
             for count in SHARE_CONSUMER_COUNTS:
                 own[f"{count} consumers"] = sharing.consume(server, f"g{count}", count, options.share_seconds)._asdict()
             server.kill()

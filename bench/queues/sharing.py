@@ -17,6 +17,8 @@ from logmq.client.address import Address
 TOPIC = "jobs"
 BATCH_COUNT = 100
 VALUE = bytes(100)
+_FETCHING = {"max.poll.records": BATCH_COUNT, "fetch.max.bytes": 32_768, "message.max.bytes": 32_768}
+"""With the default of 50 MB for `fetch.max.bytes`, Kafka needs about twice the processor time for a backlog."""
 _PATIENCE_S = 30.0
 _END_S = 2.0
 """After so long without a job, the topic is finished. That time is not counted."""
@@ -56,7 +58,7 @@ def consume(server: ServerProcess, group: str, consumer_count: int, seconds: flo
 
 def _work(address: Address, group: str, seconds: float) -> tuple[int, float, float]:
     """How many jobs one consumer has done, and from when to when. Each poll acknowledges the batch before it."""
-    consumer = ShareConsumer({**client.common(address), "group.id": group, "max.poll.records": BATCH_COUNT})
+    consumer = ShareConsumer({**client.common(address), "group.id": group, **_FETCHING})
     consumer.subscribe([TOPIC])
     deadline_s = time.monotonic() + _PATIENCE_S
     while not (count := len(consumer.poll(1))):

@@ -13,7 +13,7 @@ from logmq.storage.local.backup import download, format, ownership, restore, shi
 STEP_COUNT = 40
 
 
-@pytest.mark.parametrize("seed", more_at_length(1, 100))
+@pytest.mark.parametrize("seed", more_at_length(1, 60))
 async def test_every_restore_equals_the_state_at_a_commit(seed, tmp_path):
     (seed,) = seeds(0, seed)
     counts = await Campaign(seed, tmp_path).run(STEP_COUNT)

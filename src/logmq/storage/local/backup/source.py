@@ -26,8 +26,8 @@ from logmq.storage.local.tail import LogEnd
 
 T = TypeVar("T")
 
-Version: TypeAlias = tuple[int, int, tuple[Segment, ...], int]
-"""Equal for as long as a log does not change: its end and start offsets, its segments, and its `index_changes`."""
+Version: TypeAlias = tuple[int, int, tuple[Segment, ...], int, int]
+"""Equal for as long as a log does not change: its end and start, segments, `index_changes` and last time."""
 
 
 class Outdated(Exception):
@@ -129,7 +129,7 @@ class Source:
         changed = []
         for partition, log in self._logs.items():
             end, segments = log.tail.end, log.segments
-            version = (end.offset, log.log_start_offset, segments, log.index_changes)
+            version = (end.offset, log.log_start_offset, segments, log.index_changes, log.last_append_ms)
             # The copies of a conversion are left out: a restored broker makes them again.
             if known.get(partition) != version and not isinstance(log.spec, CopySpec):
                 count = len(segments[-1].index)

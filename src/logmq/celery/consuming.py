@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 import kombu
@@ -51,7 +52,7 @@ class JobTaker:
         self._held_count = 0
         self._ready: deque[Taken] = deque()
         self._failure: Exception | None = None
-        self._is_running = False
+        self._is_running = self._was_interrupted = False
 
     def set_limit(self, count: int) -> None:
         """Set the prefetch count; 0 is no limit."""
@@ -70,6 +71,7 @@ class JobTaker:
                 self._is_running = True
                 start_thread(self._run, "tasks")
                 return
+        self._was_interrupted = True
         with suppress(logmq.ClientClosed):
             self._worker.interrupt()
 
@@ -86,7 +88,9 @@ class JobTaker:
 
     def take_one(self, topic: str) -> Taken | None:
         """Take a job that is ready now, regardless of the prefetch count."""
-        for job in self._worker.take(1, timeout=0, topics=[topic]):
+        take = partial(self._worker.take, 1, timeout=0, topics=[topic])
+        was_interrupted, self._was_interrupted = self._was_interrupted, False
+        for job in take() or (take() if was_interrupted else []):  # an unused interruption ends the next take
             with self._changed:
                 self._held_count += 1
             return self._taken(job)

@@ -73,11 +73,12 @@ def test_prefetch_limits_what_a_consumer_holds(url: str) -> None:
             received[0].ack()
             connection.drain_events(timeout=30)
         assert [message.payload for message in received] == [0, 1, 2]
+        assert queue(connection).get().payload == 3
     with Connection(url) as connection:
         eventually(lambda: queue(connection).queue_declare(passive=True).message_count == 4)
         messages = list(iter(queue(connection).get, None))
         found = {message.payload: message.delivery_info["redelivered"] for message in messages}
-        assert found == {1: True, 2: True, 3: False, 4: False}
+        assert found == {1: True, 2: True, 3: True, 4: False}
 
 
 def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:

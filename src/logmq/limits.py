@@ -103,9 +103,10 @@ JOB_REASON_SIZE_MAX = 2_000
 JOB_ERRORS_KEPT_MAX = 1_000
 """Jobs of a queue for which lists show why the last attempt failed. Dead letters always have their reason."""
 
+JOB_HEADERS_BATCH_SIZE = 64 * KIB
 JOB_HEADERS_COMPRESSED_SIZE = 4 * KIB
-"""Compressed batches up to this size are always checked for malformed job headers. Larger ones are checked only if
-their topic has a queue, since decompressing them would slow down every producer."""
+"""Batches up to these sizes, uncompressed and compressed, are always searched for job headers. Larger ones are searched
+completely only if their topic has a queue, since that would cost bulk producers a quarter more processor time."""
 
 WORKER_NAME_SIZE_MAX = 255
 """Characters of a worker's name, which is stored with each of its locks."""

@@ -24,14 +24,14 @@ CALLERS = {
 }
 """The sources that ask for something that is missing there, and their tests."""
 READERS = (
-    "tests/contract",
+    "tests/contract/test_store_contract.py",
     "tests/unit/protocols/http/test_live_streams.py",
     "tests/unit/protocols/http/test_read_records.py",
     "tests/unit/protocols/kafka/test_fetch.py",
     "tests/unit/protocols/test_text_connection.py",
 )
 """Every read from a file takes a thread there, which changes when these have their answer."""
-USERS = ("tests/integration/test_first_five_minutes.py", "tests/integration/embedded")
+USERS = ("tests/integration/test_first_five_minutes.py", "tests/integration/embedded/test_fixtures.py")
 
 
 @pytest.mark.timeout(600)
@@ -45,6 +45,13 @@ def test_what_differs_works(tmp_path: Path) -> None:
 def test_every_unit_works(tmp_path: Path) -> None:
     """Also those that should notice nothing."""
     run(tmp_path, "-n", "4", "tests/unit")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_every_contract_holds(tmp_path: Path) -> None:
+    """And everything about a broker inside a program."""
+    run(tmp_path, "-p", "tests.platforms.real_files", "tests/contract", "tests/integration/embedded")
 
 
 def run(cache: Path, *args: str) -> None:

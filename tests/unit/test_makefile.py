@@ -211,6 +211,7 @@ def test_help_lists_every_target(checkout: Checkout) -> None:
 APT = '#!/bin/sh\necho "apt-get $*" >>"$LOG"\n'
 PROGRAM_OF_PACKAGE = {
     "netcat-openbsd": "nc",
+    "jq": "jq",
     "strace": "strace",
     "xfsprogs": "mkfs.xfs",
     "tmux": "tmux",

@@ -1,12 +1,12 @@
 """Job headers in Kafka's record batches: malformed ones are refused, and delays become due times.
 
-A batch is searched as a whole, and decoded only if the name of such a header occurs in it. Only a batch with a delay is
+A batch is searched as bytes, and decoded only if the name of such a header occurs in it. Only a batch with a delay is
 changed; it keeps its producer, its sequence numbers, its timestamps and its compression.
 """
 
 from __future__ import annotations
 
-from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_COMPRESSED_SIZE
+from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_BATCH_SIZE, JOB_HEADERS_COMPRESSED_SIZE
 from logmq.model import Octets
 from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, BatchHeader, Compression
@@ -14,6 +14,8 @@ from logmq.records.compression import CannotDecompress, compress, decompress
 from logmq.records.job_headers import may_have_job_headers, with_due_time
 from logmq.records.records import decode, encode_fields
 
+_END_SIZE = 4096
+"""How much of a large batch is searched in any case. Headers come last in a record."""
 _EXPANSION_MAX = 64
 """A batch that expands more is left to the queue to check, so that the work stays in proportion to the request."""
 
@@ -27,22 +29,24 @@ def with_due_times(
     """
     changed: dict[int, bytes] = {}
     for position, header in found:
-        if not header.compression or has_queues or header.size <= JOB_HEADERS_COMPRESSED_SIZE:
-            batch = bytes(data[position : position + header.size])
-            if _may_have_job_headers(header, batch) and (resolved := _resolved(header, batch, now_ms)):
-                changed[position] = resolved
+        batch = data[position : position + header.size]
+        if _may_have_job_headers(header, batch, has_queues) and (resolved := _resolved(header, bytes(batch), now_ms)):
+            changed[position] = resolved
     if not changed:
         return data, found
     data = b"".join([changed.get(position) or data[position : position + header.size] for position, header in found])
     return data, list(batches.headers(data))
 
 
-def _may_have_job_headers(header: BatchHeader, batch: bytes) -> bool:
+def _may_have_job_headers(header: BatchHeader, batch: Octets, has_queues: bool) -> bool:
     if not header.compression:
-        return may_have_job_headers(batch)
+        is_searched = has_queues or len(batch) <= JOB_HEADERS_BATCH_SIZE
+        return may_have_job_headers(bytes(batch if is_searched else batch[-_END_SIZE:]))
+    if not has_queues and len(batch) > JOB_HEADERS_COMPRESSED_SIZE:
+        return False
     size_max = min(DECOMPRESSED_SIZE_MAX, _EXPANSION_MAX * header.size)
     try:
-        return may_have_job_headers(decompress(header.compression, batch[HEADER_SIZE:], size_max))
+        return may_have_job_headers(decompress(header.compression, bytes(batch[HEADER_SIZE:]), size_max))
     except CannotDecompress:
         return False
 

@@ -212,6 +212,11 @@ class Intake:
                 await self._read([index])
                 await asyncio.sleep(0)
 
+    async def read_latest(self) -> None:
+        """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
+        if behind := self._behind(self._with_capacity(self._queue.topic())):
+            await self._read(behind)
+
     async def read_through(self, index: int, offset: int) -> None:
         """Read a partition up to and including this offset, or to its end. Raises: as `fill`."""
         while self._state.partitions[index].cursor <= offset and self._behind([index]):

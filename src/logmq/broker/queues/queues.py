@@ -250,10 +250,13 @@ class Queues:
 
     @served("queues.reports_here")
     async def reports_here(self) -> list[QueueReport]:
-        """The queues that this broker coordinates, as far as they have read their topics. It waits for no disk."""
+        """The queues that this broker coordinates, without waiting for other brokers or for a backlog."""
         reports = []
         for one in self._here():
             with suppress(LogMQError):  # it was deleted or handed over a moment ago
+                if self._broker.alone:
+                    await one.intake.read_latest()
+                one.queue.advance()
                 reports.append(admin.report(one))
             await asyncio.sleep(0)
         return reports

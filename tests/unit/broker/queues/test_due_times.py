@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from random import Random
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_one_broker
@@ -60,6 +61,21 @@ async def test_a_delay_counts_from_the_broker_s_clock(rig: Rig, compression: Com
     assert [position for position, _ in batches.check(append.data)] == append.starts
     expected = BatchRecord(0, 7, b"k", b"a", (("x", b"y"), (DUE, b"1000000090000")))
     assert list(decode(bytes(append.data), 1000)) == [expected, given[1]]
+
+
+@pytest.mark.parametrize("compression", [Compression.NONE, Compression.LZ4])
+@on_one_broker
+async def test_large_batches_are_searched_once_their_topic_has_a_queue(rig: Rig, compression: Compression) -> None:
+    """Until then, only the end of an uncompressed one is."""
+    await rig.create()
+    topic, malformed = rig.broker.topics.get(TOPIC), ((DUE, b"soon"),)
+    large = Random(1).randbytes(100_000)
+    first = encode([BatchRecord(0, 1, None, b"", malformed), BatchRecord(1, 1, None, large)], compression)
+    assert producing.append_of(topic, PARTITION, first, 1).append.data is first
+    with pytest.raises(InvalidJobHeader):
+        producing.append_of(topic, PARTITION, first, 1, has_queues=True)
+    with pytest.raises(InvalidJobHeader):
+        producing.append_of(topic, PARTITION, encode([BatchRecord(0, 1, None, large, malformed)]), 1)
 
 
 @on_one_broker

@@ -7,6 +7,7 @@ Offsets are those of the text protocol and HTTP: in a plain topic, the position 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from enum import IntEnum, StrEnum
 from typing import NamedTuple
 
@@ -77,6 +78,8 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     """Whether the worker is a Kafka share consumer. Its locks end when the broker restarts, as its session does."""
     workers: list[str] = []
     """If the request stands for several workers that take one job each: their names, in the order of the jobs."""
+    wants_values: bool = False
+    """Whether the caller uses only `Taken.values`, which saves encoding the messages of a plain topic."""
 
 
 def check_worker(name: str) -> None:
@@ -102,13 +105,17 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether the topic is plain, where Kafka clients know a message by the offset of its last byte."""
     attempts_max: int = 0
     """The group's limit on attempts."""
+    payloads: list[bytes] | None = None
+    """May take the place of `data` if the request wants only values."""
 
     def records(self) -> list[BatchRecord]:
         """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""
         return records_of(self.data)
 
-    def values(self) -> list[bytes | None]:
+    def values(self) -> Sequence[bytes | None]:
         """Only the values of the messages, which is several times faster. Raises: as `records`."""
+        if self.payloads is not None:
+            return self.payloads
         return [
             value
             for position, header in batches.headers(self.data)

@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
@@ -34,10 +34,30 @@ _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
 
 
+class _Payloads(NamedTuple):
+    """Messages of a plain topic. Making a batch of them is left until a worker needs one."""
+
+    offsets: list[int]
+    values: list[bytes]
+    time_ms: int
+
+    def batch(self) -> bytes:
+        first = self.offsets[0]
+        return batch_of(
+            body=encode_values(self.values, [offset - first for offset in self.offsets]),
+            base_offset=first,
+            last_offset_delta=self.offsets[-1] - first,
+            record_count=len(self.offsets),
+            base_timestamp_ms=self.time_ms,
+            max_timestamp_ms=self.time_ms,
+            attributes=0 if self.time_ms == NO_TIME else LOG_APPEND_TIME,
+        )
+
+
 class Selection(Struct):
     """What was read for some offsets. Those that are in neither list were left out because of the size limit."""
 
-    pieces: list[bytes] = []
+    pieces: list[bytes | _Payloads] = []
     size: int = 0
     found: list[int] = []
     missing: list[int] = []
@@ -48,6 +68,15 @@ class Selection(Struct):
         self.pieces.append(batch)
         self.size += len(batch)
         self.found += offsets
+
+    def batches(self) -> list[bytes]:
+        """The messages as record batches."""
+        return [piece if isinstance(piece, bytes) else piece.batch() for piece in self.pieces]
+
+    def payloads(self) -> list[bytes] | None:
+        """The values of the messages, if they all come from frames."""
+        plain = [piece for piece in self.pieces if isinstance(piece, _Payloads)]
+        return [value for piece in plain for value in piece.values] if len(plain) == len(self.pieces) else None
 
 
 class Positions:
@@ -115,31 +144,24 @@ class Window:
                 position += self._select_records(number, offsets[position:stop], size_max - into.size, into)
 
     def _select_frames(self, offsets: list[int], size_max: int, into: Selection) -> None:
-        data, first = self.chunk.data, self.chunk.first_offset
-        found, payloads, size = [], [], into.size
+        data, first, starts = self.chunk.data, self.chunk.first_offset, self.offsets
+        found, payloads, number = [], [], -1
         for offset in offsets:
-            number = bisect_left(self.offsets, offset)
-            if number == len(self.offsets) or self.offsets[number] != offset:
-                into.missing.append(offset)
-                continue
-            end = self.offsets[number + 1] - first if number + 1 < len(self.offsets) else len(data)
+            number += 1  # mostly it is the next frame
+            if number >= len(starts) or starts[number] != offset:
+                number = bisect_left(starts, offset)
+                if starts[number : number + 1] != [offset]:
+                    into.missing.append(offset)
+                    continue
+            end = starts[number + 1] - first if number + 1 < len(starts) else len(data)
             found.append(offset)
             payloads.append(data[offset - first + frames.HEADER_SIZE : end])
-            if (size := size + end - offset + first) >= size_max:
+            into.size += end - offset + first
+            if into.size >= size_max:
                 break
         if found:
-            time_ms = self.commit_time_ms(found[0])
-            batch = batch_of(
-                body=encode_values(payloads, [offset - found[0] for offset in found]),
-                base_offset=found[0],
-                last_offset_delta=found[-1] - found[0],
-                record_count=len(found),
-                base_timestamp_ms=time_ms,
-                max_timestamp_ms=time_ms,
-                attributes=0 if time_ms == NO_TIME else LOG_APPEND_TIME,
-            )
-            into.add(batch, found)
-            into.size = max(into.size, size)
+            into.pieces.append(_Payloads(found, payloads, self.commit_time_ms(found[0])))
+            into.found += found
 
     def _select_records(self, number: int, offsets: list[int], size_max: int, into: Selection) -> int:
         """Add messages of one batch. Returns how many of the offsets have been dealt with, at least one."""
@@ -269,7 +291,7 @@ class JobReader:
         """As `select`, but decoded. The result has the first offsets, with None for a message that cannot be read."""
         selection = await self.select(topic, index, offsets, size_max)
         found: dict[int, BatchRecord | None] = dict.fromkeys(offsets[: len(selection.found) + len(selection.missing)])
-        for piece in selection.pieces:
+        for piece in selection.batches():
             with suppress(MalformedRecord, CannotDecompress):
                 found.update({record.offset: record for record in records_of(piece) if record.offset in found})
         return found

@@ -85,19 +85,11 @@ class ServedQueue:
             if selection.found:
                 break
         attempts = list(map(lock.attempts.__getitem__, selection.found))
-        data, is_plain = b"".join(selection.pieces), topic.format is Format.PLAIN
+        payloads = selection.payloads() if handout.request.wants_values else None
+        data = b"".join(selection.batches()) if payloads is None else b""
+        jobs = (index, lock.token, lock.duration_ms, selection.found, attempts, data)
         handout.taken.append(
-            Taken(
-                topic.name,
-                index,
-                lock.token,
-                lock.duration_ms,
-                selection.found,
-                attempts,
-                data,
-                is_plain,
-                queue.settings.attempts_max,
-            )
+            Taken(topic.name, *jobs, topic.format is Format.PLAIN, queue.settings.attempts_max, payloads)
         )
         queue.counters.taken += len(attempts)
         handout.size_left -= selection.size

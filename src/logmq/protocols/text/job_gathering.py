@@ -148,7 +148,9 @@ class JobGatherer:
 
     async def _take(self, kind: _Kind, names: list[str]) -> list[tuple[bytes, Taken, int]]:
         """The line, the lock and the offset of each job that is ready; none after an error."""
-        wanted = TakeRequest({kind.topic: None}, names[0], len(names), 0, kind.lock_ms, workers=names)
+        wanted = TakeRequest(
+            {kind.topic: None}, names[0], len(names), 0, kind.lock_ms, workers=names, wants_values=True
+        )
         try:
             jobs = [
                 (job_line(taken.partition, offset, taken.token, attempt, value or b""), taken, offset)

@@ -75,7 +75,8 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
         context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
-    taken = await queues.take(group, replace(request, topics=dict.fromkeys(request.topics), is_kafka=False, workers=[]))
+    request = replace(request, topics=dict.fromkeys(request.topics), is_kafka=False, workers=[], wants_values=False)
+    taken = await queues.take(group, request)
     try:
         require_work(context.access, group, request.topics)
     except NotAuthorized:

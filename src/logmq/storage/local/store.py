@@ -87,6 +87,7 @@ class LocalStore:
         self.metrics = self._commits.metrics
         self._config = config
         self._executor = executor
+        self._backup_thread = ThreadPool(1, "logmq-backup")
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
         self._waiting_bytes = 0
@@ -488,8 +489,9 @@ class LocalStore:
         """What a backup reads. Call `finish_drops_of` first."""
         from logmq.storage.local.backup.source import Source  # noqa: PLC0415 - only a backup loads it
 
-        assert self._maintenance.meta is not None
-        return Source(self._commits, self._maintenance, self._gate, self._maintenance.meta, self._clock)
+        meta = self._maintenance.meta
+        assert meta is not None
+        return Source(self._commits, self._maintenance, self._gate, meta, self._clock, self._backup_thread)
 
     def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
         """See `Inspectable.backup_objects`."""
@@ -512,6 +514,7 @@ class LocalStore:
         self._failure = self._failure or Unavailable("the broker is stopping")
         await self._committer.close()
         self._executor.shutdown()
+        self._backup_thread.shutdown()
         for partition in self._waiters:
             self._waiters.fail(partition, Unavailable("the broker is stopping"))
 

@@ -97,7 +97,7 @@ class Shipper:
                 break
             self._deletions += 1
             await asyncio.sleep(min(1.0, attempt * _PAUSE_S))
-        change, rest = await self._source.in_thread(lambda: (self._conclude(snapshot), self._packer.take()))
+        change, rest = await self._source.in_backup_thread(lambda: (self._conclude(snapshot), self._packer.take()))
         self.point = self.point.followed_by(change)
         return change, rest
 
@@ -105,7 +105,7 @@ class Shipper:
         writing: list[asyncio.Task[None]] = []
         try:
             try:
-                while (pack := await self._source.in_thread(next, packs, None)) is not None:
+                while (pack := await self._source.in_backup_thread(lambda: next(packs, None))) is not None:
                     writing.append(asyncio.create_task(self._uploads.put_pack(pack)))
                     if len(writing) >= self._uploads.count_max:
                         await writing.pop(0)
@@ -117,7 +117,7 @@ class Shipper:
             for task in writing:
                 task.cancel()
 
-    # -- on a work thread --------------------------------------------------------------------------------------------
+    # -- on the backup thread ----------------------------------------------------------------------------------------
 
     def _read_packs(self, snapshot: Snapshot) -> Iterator[Pack]:
         """Read everything up to the snapshot. Segments with little to read come first, before they can vanish."""

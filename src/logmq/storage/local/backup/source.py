@@ -6,7 +6,9 @@ comes too late is told so and takes a new snapshot. So a backup that is behind c
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
+from concurrent.futures import Executor
 from typing import NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -87,7 +89,13 @@ class Source:
     """A running broker's store. Belongs to the event loop, except `read`."""
 
     def __init__(
-        self, commits: Commits, maintenance: LocalMaintenance, gate: Gate, meta: SqliteMeta, clock: Clock
+        self,
+        commits: Commits,
+        maintenance: LocalMaintenance,
+        gate: Gate,
+        meta: SqliteMeta,
+        clock: Clock,
+        thread: Executor,
     ) -> None:
         self._commits = commits
         self._logs = commits.logs
@@ -95,6 +103,7 @@ class Source:
         self._gate = gate
         self.meta = meta
         self._clock = clock
+        self._thread = thread
         self.in_thread = maintenance.in_thread
         self._damaged: set[PartitionLog] = set()
         """Logs whose indexes are to be repaired before the next snapshot."""
@@ -107,6 +116,13 @@ class Source:
     def now(self) -> Moment:
         """This moment."""
         return Moment(self._clock.monotonic(), (self.commit, self.meta.change_count))
+
+    async def in_backup_thread(self, function: Callable[[], T]) -> T:
+        """Run a function that reads files into large buffers.
+
+        glibc keeps freed memory for each thread, so every work thread would come to hold a few objects' worth of it.
+        """
+        return await asyncio.get_running_loop().run_in_executor(self._thread, function)
 
     async def snapshot(self, known: Mapping[TopicPartition, Version]) -> Snapshot:
         """The logs that differ from these versions, and the topics and users, all at the same moment.
@@ -137,7 +153,7 @@ class Source:
         return Snapshot(self.commit, self._clock.now_ms(), changed, known.keys() - self._logs.keys(), rows)
 
     def read(self, snapshot: LogSnapshot, segment: Segment, read: Callable[[], T]) -> T:
-        """What `read` finds in the files of a segment. For a work thread. Raises: Outdated, OSError."""
+        """What `read` finds in the files of a segment. For the backup thread. Raises: Outdated, OSError."""
         log = snapshot.log
 
         def check() -> None:

@@ -32,7 +32,7 @@ from logmq.protocols.kafka.encoding import encode
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 from logmq.security.security import Security
-from logmq.storage.cluster.formats import BROKERS
+from logmq.storage.cluster.formats import BROKERS, lane_of
 from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Meta, Node
@@ -132,6 +132,13 @@ class Cluster:
         self._members.pop(node).kill()
         await self._add()
 
+    async def make_unreadable(self, partition: TopicPartition) -> None:
+        """Kill the leader of a partition and lose the object that its successor would start from."""
+        (member,) = [one for one in self._members.values() if one.store.leads(partition)]
+        lane = lane_of(member.store.partitions.find(partition).log_id)
+        del self._world.objects[str(member.store.leadership.heads[lane].object)]
+        await self.replace(member.server, is_killed=True)
+
     async def _add(self) -> None:
         self._node_count += 1
         node = Node(self._node_count, f"broker-{self._node_count}", 1)
@@ -159,6 +166,7 @@ class _Member:
         self._presence = await link.announce(BROKERS + node.host, announcement(node, "1"), TTL_S)
         self._tasks.append(asyncio.ensure_future(self._renew()))
         member = self._member = make_member(link, node.host, node.node_id, self._presence, clock, lambda error: None)
+        self.store = member.store
         await member.meta.take_node_id()
         await claim(link, LinkObjects(link))
         await member.open()

@@ -298,6 +298,8 @@ class QueueCoordinator:
                     served = queues[(self._turn + number) % len(queues)]
                     await served.take(handout)
                     needs_commit |= served.queue.settings.is_ordered
+            if handout.failure is not None and not handout.taken:
+                raise handout.failure
             # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the
             # end of a key's previous job must be durable before the next one starts.
             if handout.taken and needs_commit:

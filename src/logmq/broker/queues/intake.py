@@ -17,7 +17,16 @@ from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window
 from logmq.broker.queues.state import Failure, Purged, Scanned, Sought
-from logmq.errors import Damaged, InvalidJobHeader, LogMQError, NotLeader, OffsetOutOfRange, UnreadableBatch
+from logmq.errors import (
+    Damaged,
+    InvalidJobHeader,
+    LogMQError,
+    NotLeader,
+    OffsetOutOfRange,
+    PartitionUnreadable,
+    Unavailable,
+    UnreadableBatch,
+)
 from logmq.limits import DECOMPRESSED_SIZE_MAX, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.batches import CONTROL, HEADER_SIZE, RECORD_SIZE_MIN, BatchHeader
@@ -27,6 +36,9 @@ from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 ReadMessages = Callable[[int, list[int]], Awaitable[dict[int, BatchRecord | None]]]
 """See `DeadLetters.messages`."""
+
+READ_FAILURES = (Unavailable, PartitionUnreadable)
+"""These may concern a single partition for a long time, which must not hold up the jobs of the others."""
 
 _READ_AHEAD_MIN = 1_000
 """For each partition, however many there are."""
@@ -183,7 +195,12 @@ class Intake:
 
     async def refresh(self) -> TopicMetadata:
         """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
-        await self._broker.refresh_bounds(self._queue.topic().partitions())
+        partitions = self._queue.topic().partitions()
+        try:
+            await self._broker.refresh_bounds(partitions)
+        except PartitionUnreadable:  # it has spoiled the request for the others
+            await asyncio.gather(*[self._broker.refresh_bounds([one]) for one in partitions], return_exceptions=True)
+            raise
         return self._queue.topic()
 
     # -- on request --------------------------------------------------------------------------------------------------
@@ -191,8 +208,10 @@ class Intake:
     async def fill(self, partitions: Collection[int] | None, count: int) -> None:
         """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
         queue = self._queue
-        topic = queue.topic() if self._broker.alone or queue.ready_count(partitions) else await self.refresh()
-        indexes = range(topic.partition_count) if partitions is None else partitions
+        if not self._broker.alone and not queue.ready_count(partitions):
+            with suppress(PartitionUnreadable):  # reading it raises this again, after the others have been read
+                await self.refresh()
+        indexes = range(queue.topic().partition_count) if partitions is None else partitions
         behind = self._behind(indexes)
         ends = {index: self.end_of(bounds) for index in behind if (bounds := self._bounds(index))}
         while behind:
@@ -335,11 +354,17 @@ class Intake:
     # -- reading -----------------------------------------------------------------------------------------------------
 
     async def _read(self, indexes: list[int]) -> None:
-        """Read one chunk of each of these partitions."""
+        """Read one chunk of each of these partitions. If one cannot be read, the others still are."""
+        failure = None
         async with self.lock:
             for index in self._behind(indexes):
-                await self._read_chunk(self._queue.topic(), index)
+                try:
+                    await self._read_chunk(self._queue.topic(), index)
+                except READ_FAILURES as error:
+                    failure = error
         self._queue.wake()
+        if failure is not None:
+            raise failure
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
         queue, jobs, bounds = self._queue, self._state.partitions[index], self._bounds(index)

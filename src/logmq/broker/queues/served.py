@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logmq.broker.queues.dead_letters import DeadLetters
-from logmq.broker.queues.intake import Intake
+from logmq.broker.queues.intake import READ_FAILURES, Intake
 from logmq.broker.queues.jobs import Taken, TakeRequest
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
@@ -16,7 +16,7 @@ from logmq.records.records import encode
 class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
-    __slots__ = ("count_left", "locks", "request", "size_left", "taken")
+    __slots__ = ("count_left", "failure", "locks", "request", "size_left", "taken")
 
     def __init__(self, request: TakeRequest) -> None:
         self.request = request
@@ -24,6 +24,8 @@ class Handout:
         self.size_left = request.size_max
         self.taken: list[Taken] = []
         self.locks: list[tuple[Queue, Lock]] = []
+        self.failure: LogMQError | None = None
+        """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
 
     @property
     def is_full(self) -> bool:
@@ -53,7 +55,7 @@ class ServedQueue:
         self.dead_letters.close()
 
     async def take(self, handout: Handout) -> None:
-        """Add the jobs that are ready now to a handout. Raises: UnknownTopic, UnknownPartition, Unavailable."""
+        """Add the jobs that are ready now to a handout. Raises: UnknownPartition, and as `Intake.fill`."""
         queue, topic = self.queue, self.queue.topic()
         partitions = handout.request.topics[topic.name]
         for index in partitions or ():
@@ -62,7 +64,10 @@ class ServedQueue:
         self.intake.taken_s = queue.context.clock.monotonic()
         queue.advance()
         if queue.ready_count(partitions) < handout.count_left:
-            await self.intake.fill(partitions, handout.count_left)
+            try:
+                await self.intake.fill(partitions, handout.count_left)
+            except READ_FAILURES as error:
+                handout.failure = error
         indexes = range(topic.partition_count) if partitions is None else partitions
         self._turn += 1
         for number in range(len(indexes)):
@@ -81,7 +86,12 @@ class ServedQueue:
             if lock is None:
                 return
             handout.locks.append((queue, lock))
-            selection = await self._read(topic, lock, handout.size_left)
+            try:
+                selection = await self._read(topic, lock, handout.size_left)
+            except READ_FAILURES as error:
+                queue.give_back(lock, list(lock.attempts))
+                handout.failure = error
+                return
             if selection.found:
                 break
         attempts = list(map(lock.attempts.__getitem__, selection.found))

@@ -208,4 +208,5 @@ def _on(*kinds: type[SingleRig | ClusterRig]) -> Callable[[Callable[..., Awaitab
 
 
 on_one_broker = _on(SingleRig)
+on_a_cluster = _on(ClusterRig)
 on_both_engines = _on(SingleRig, ClusterRig)

@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import (
+    GROUP,
+    TOPIC,
+    ClusterRig,
+    Rig,
+    SingleRig,
+    on_a_cluster,
+    on_both_engines,
+    on_one_broker,
+)
 
 from logmq.broker.queues import state_log
 from logmq.broker.queues.jobs import Outcome
-from logmq.errors import Unavailable, UnknownJob, UnknownTopic
+from logmq.errors import PartitionUnreadable, Unavailable, UnknownJob, UnknownTopic
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records.batches import Compression, header_at, with_body, with_producer
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append, ProducerBatch, Role
+from logmq.storage.local.names import log_name
 
 PARTITION = TopicPartition(TOPIC, 0)
 
@@ -203,3 +214,37 @@ async def test_a_key_goes_on_when_its_first_job_is_deleted(rig: Rig) -> None:
     await asyncio.sleep(0.5)
     await rig.broker.trim(PARTITION, 1)
     assert await poll == [b"2"]
+
+
+@pytest.mark.parametrize("was_read", [False, True], ids=["new", "ready"])
+@on_one_broker
+async def test_a_file_that_cannot_be_read_holds_up_no_other_partition(rig: SingleRig, was_read: bool) -> None:
+    """Workers get the error when no other job is ready. The jobs in the file lose no attempt."""
+    await rig.create(partitions=2)
+    await rig.send(b"stuck")
+    await rig.send(b"fine", partition=1)
+    if was_read:
+        await rig.broker.queues.open(GROUP, TOPIC)
+        assert await rig.counts() == (2, 0, 0, 0)
+    await rig.restart()
+    fault = rig.disk.fail("read", 1, errno.EIO, count=1000, only=log_name(PARTITION, 0))
+    assert await rig.values() == [b"fine"]
+    with pytest.raises(Unavailable, match="Input/output error"):
+        await rig.take()
+    fault.count = 0
+    assert [(job.value, job.attempt) for job in await rig.take()] == [(b"stuck", 1)]
+
+
+@on_a_cluster
+async def test_a_partition_without_a_leader_holds_up_no_other(rig: ClusterRig) -> None:
+    """No broker can take it over, because one of its objects is lost."""
+    await rig.create(partitions=2)
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(b"stuck")
+    await rig.cluster.make_unreadable(PARTITION)
+    await asyncio.sleep(20)
+    for value in (b"first", b"second"):
+        await rig.send(value, partition=1)
+        assert await rig.values() == [value]
+    with pytest.raises(PartitionUnreadable):
+        await rig.take()

@@ -8,11 +8,11 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.broker.queues.jobs import Taken, TakeRequest
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX, WORKER_NAME_SIZE_MAX
 from logmq.peers.failures import failure_of
-from logmq.protocols.jobs import require_work
+from logmq.protocols.jobs import require_work, take_for
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
@@ -70,19 +70,13 @@ def _request(frame: Frame) -> JobsRequest:
 
 async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
     require_work(context.access, group, request.topics)
-    queues, bucket = context.broker.queues, context.session.rates.fetch
+    bucket = context.session.rates.fetch
     if len(context.job_workers) < _WORKERS_NOTED_MAX and len(request.worker) <= WORKER_NAME_SIZE_MAX:
         context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
     request = replace(request, topics=dict.fromkeys(request.topics), is_kafka=False, workers=[], wants_values=False)
-    taken = await queues.take(group, request)
-    try:
-        require_work(context.access, group, request.topics)
-    except NotAuthorized:
-        unsent = [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]
-        await queues.acknowledge(group, "", unsent)
-        raise
+    taken = await take_for(context.broker, context.session, group, request)
     if bucket is not None:
         bucket.spend(sum([len(one.data) for one in taken]))
     return taken

@@ -6,13 +6,16 @@ What a campaign found is added to it by hand, under a name that tells what it wa
 from __future__ import annotations
 
 import dataclasses
+import io
 import json
+import struct
 from collections.abc import Iterator
 from datetime import timedelta
 from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
+import msgspec
 from kio.serial import entity_writer
 from tests.batches import with_producer
 from tests.fuzz.target import CORPUS
@@ -20,7 +23,9 @@ from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, framed
 from tests.unit.protocols.kafka.kafka_session import encode_request as encode_fields
 from tests.unit.protocols.kafka.share_requests import share_fields
 
-from logmq.protocols.kafka.api import APIS, Api
+from logmq.broker.queues.jobs import Ack, Outcome, TakeRequest
+from logmq.protocols.kafka.api import ACKNOWLEDGE_JOBS, APIS, TAKE_JOBS, Api
+from logmq.protocols.kafka.job_messages import JobsRequest
 from logmq.protocols.kafka.schemas import request_schema
 from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, encode
@@ -72,6 +77,15 @@ def kafka() -> Inputs:
         "share-session",
         _share_session(UUID("6c6f676d-7100-0000-8000-000000000002")),
     )  # the id of `t` in kafka_target.py
+    take = TakeRequest({"t": None, "p": [0]}, "worker", 2, 10, 1000)
+    acks = [Ack("t", 0, [0, 1], outcome, 0x5F3A, 1000, "busy") for outcome in Outcome]
+    yield "take-jobs", _jobs_request(TAKE_JOBS, JobsRequest("w", [], take))
+    yield "acknowledge-jobs", _jobs_request(ACKNOWLEDGE_JOBS, JobsRequest("w", acks, take))
+
+
+def _jobs_request(key: int, request: JobsRequest) -> bytes:
+    """One of LogMQ's own requests."""
+    return framed(struct.pack(">hhih", key, 0, 1, 4) + b"test" + msgspec.msgpack.encode(request))
 
 
 def _share_session(topic_id: UUID) -> bytes:
@@ -90,9 +104,6 @@ def _share_session(topic_id: UUID) -> bytes:
 
 def _request(api: Api, version: int) -> bytes:
     """A request with one of everything in it."""
-    import io  # noqa: PLC0415
-    import struct  # noqa: PLC0415
-
     schema = request_schema(api.key, version)
     head = struct.pack(">hhih", api.key, version, 1, 4) + b"test" + (b"\x00" if version >= api.flexible_since else b"")
     body = io.BytesIO()

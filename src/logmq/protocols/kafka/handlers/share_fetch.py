@@ -18,13 +18,12 @@ from logmq.errors import (
     GroupNotAuthorized,
     InvalidJobRequest,
     LogMQError,
-    NotAuthorized,
     UnknownPartition,
     UnknownQueue,
 )
 from logmq.limits import JOB_LOCK_MAX_MS, JOBS_TAKEN_MAX, JOBS_TAKEN_SIZE
 from logmq.model import TopicMetadata, TopicPartition
-from logmq.protocols.jobs import require_work
+from logmq.protocols.jobs import give_back, require_work, returns_of, take_for
 from logmq.protocols.kafka.api import SHARE_FETCH
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
@@ -256,24 +255,15 @@ class _Exchange:
     async def _take(self, wanted: dict[str, list[int] | None]) -> list[Taken]:
         """Raises: NotAuthorized if a right was revoked during the wait, and as `Queues.take`."""
         request, session, context = self._request, self._session, self._context
-        bucket, queues = context.session.rates.fetch, context.broker.queues
+        bucket = context.session.rates.fetch
         size_max = min(request.size_max, JOBS_TAKEN_SIZE, JOBS_TAKEN_SIZE if bucket is None else int(bucket.rate))
         count_max, wait_ms = min(request.count_max, JOBS_TAKEN_MAX), min(max(0, request.wait_ms), JOB_LOCK_MAX_MS)
         take = TakeRequest(wanted, session.member, count_max, wait_ms, size_max=max(1, size_max), is_kafka=True)
-        taken = await queues.take(session.group, take)
-        try:
-            require_work(context.access, session.group, wanted)
-        except NotAuthorized:
-            await self._give_back(taken)
-            raise
+        taken = await take_for(context.broker, context.session, session.group, take)
         if taken and not session.is_open:  # closed on another connection
-            await self._give_back(taken)
+            await give_back(context.broker, session.group, returns_of(taken))
             return []
         return taken
-
-    async def _give_back(self, taken: list[Taken]) -> None:
-        acks = [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]
-        await self._context.broker.queues.acknowledge(self._session.group, self._session.member, acks)
 
     def _add(self, answer: PartitionAnswer, taken: Taken) -> None:
         answer.records, answer.offsets, answer.attempts = taken.data, taken.offsets, taken.attempts

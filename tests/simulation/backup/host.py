@@ -140,7 +140,8 @@ class Host:
             try:
                 chunk = self.store._logs[partition].read(offset, 1 << 20, may_wait=True)
             except Damaged as error:
-                first = found.pop()[0] if found and isinstance(found[-1], tuple) else offset
+                first = max(offset, error.first_offset)  # the log may start inside the last record before the damage
+                first = found.pop()[0] if found and isinstance(found[-1], tuple) else first
                 found.append((first, offset := error.next_offset))
                 continue
             found.append((found.pop() if found and isinstance(found[-1], bytes) else b"") + chunk.data)

@@ -274,16 +274,14 @@ class Broker(Log):
         self, partition: TopicPartition, offset: Offset, count: int | None, *, follows: bool
     ) -> Iterator[Message]:
         running = self._thread()
-        position = running.call(running.direct.start(partition, offset))
         while count is None or count > 0:
-            messages, following = running.call(running.direct.read(partition, position, count))
+            messages, offset, is_end = running.call(running.direct.read(partition, offset, count))
             yield from messages
             count = None if count is None else count - len(messages)
-            if self._closed or (following == position and not follows):
+            if self._closed or (is_end and not follows):
                 return
-            if following == position:
-                running.call(running.direct.wait(partition, position, _FOLLOW_S))
-            position = following
+            if is_end:
+                running.call(running.direct.wait(partition, offset, _FOLLOW_S))
 
     def commit(self, group: str, topic: str, offset: int, *, partition: int = 0) -> None:
         """Commit `offset` for a group, and return once it is durable.

@@ -6,11 +6,12 @@ Everything here runs on the broker's event loop.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import NamedTuple
 
 from logmq.arguments import checked
 from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.reading import read
+from logmq.broker.consuming.reading import from_earliest, read
 from logmq.broker.consuming.records import NO_TIME, records_in
 from logmq.broker.topics import DEFAULT
 from logmq.errors import TopicExists
@@ -51,6 +52,14 @@ class _PlainMessage(Message):
         return repr(Message(*self))
 
 
+class Page(NamedTuple):
+    """The result of one read. It may have no messages before the end of the log, where records were aborted."""
+
+    messages: list[Message]
+    next_offset: int
+    is_end: bool
+
+
 class Direct:
     """The broker's log as the program sees it."""
 
@@ -77,14 +86,18 @@ class Direct:
         bounds = self._broker.records.bounds(partition)
         return bounds.log_start_offset if offset == "earliest" else bounds.last_stable_offset
 
-    async def read(self, partition: TopicPartition, offset: int, count: int | None) -> tuple[list[Message], int]:
-        """The messages of one chunk from `offset` on, and where to continue; none at the end. Raises: LogMQError."""
+    async def read(self, partition: TopicPartition, offset: int | str, count: int | None) -> Page:
+        """The messages of one chunk from `offset` on, which may be `earliest` or `latest`. Raises: LogMQError."""
+        start, read_from = await self.start(partition, offset), partial(self._read, partition, count=count)
+        return await (from_earliest(start, read_from) if offset == "earliest" else read_from(start))
+
+    async def _read(self, partition: TopicPartition, offset: int, count: int | None) -> Page:
         topic = self._broker.topics.check_partition(partition)
         chunk = await read(self._broker, partition, offset, READ_SIZE)
         found = records_in(topic, chunk, offset, count_max=count)
         kind = _PlainMessage if chunk.is_plain(topic) else Message
         messages = [kind(one.offset, one.value, one.key, one.headers, _time_of(one)) for one in found.records]
-        return messages, found.next_offset
+        return Page(messages, found.next_offset, is_end=found.next_offset == offset)
 
     async def wait(self, partition: TopicPartition, offset: int, timeout_s: float) -> None:
         """Wait until there may be something at or after `offset`, or the time is over."""

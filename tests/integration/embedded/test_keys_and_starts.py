@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import islice
 from threading import Event, Thread
 
+import httpx
 import pytest
 from confluent_kafka import Producer
 
 import logmq
+import logmq.client
+import logmq.testing
+from logmq.model import TopicPartition
+from logmq.storage.engine import Chunk
+from logmq.testing.faults import FaultyStore
 
 
 @pytest.fixture
@@ -63,3 +70,61 @@ def test_following_starts_with_new_messages(broker: logmq.Broker, start: tuple[s
     finally:
         received.set()
         writer.join()
+
+
+def read_directly(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
+    return [message.payload for message in broker.read("orders", start)]
+
+
+def follow_directly(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
+    return [message.payload for message in islice(broker.follow("orders", start), 1)]
+
+
+def read_as_text(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
+    with logmq.client.Client(broker.address) as client:
+        return [message.payload for message in client.messages("orders", start)]
+
+
+def read_one_as_text(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
+    with logmq.client.Client(broker.address) as client:
+        return [client.consume("orders", start).payload]
+
+
+def read_over_http(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
+    answer = httpx.get(f"http://{broker.address}/topics/orders/records", params={"offset": start})
+    return [record["value"].encode() for record in answer.raise_for_status().json()["records"]]
+
+
+Reader = Callable[[logmq.Broker, int | str], list[bytes | None]]
+READERS = [read_directly, follow_directly, read_as_text, read_one_as_text, read_over_http]
+
+
+@pytest.fixture
+def expiring(monkeypatch: pytest.MonkeyPatch) -> Iterator[logmq.Broker]:
+    """A broker that deletes the first of two messages after a reader has asked for it, and before it is read."""
+
+    async def trim_and_read(store: FaultyStore, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+        await store.trim(partition, 1)
+        return await read(store, partition, offset, size_max)
+
+    read = FaultyStore.read
+    with logmq.testing.Broker() as broker:
+        broker.create_topic("orders", 1)
+        broker.append_many("orders", ["expires", "stays"])
+        with monkeypatch.context() as patch:
+            patch.setattr(FaultyStore, "read_nowait", lambda *_: None)
+            patch.setattr(FaultyStore, "read", trim_and_read)
+            yield broker
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_earliest_moves_with_the_start_of_the_log(expiring: logmq.Broker, reader: Reader) -> None:
+    """The reader asked for whatever is still stored, so a deletion is no error."""
+    assert reader(expiring, "earliest") == [b"stays"]
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_an_offset_that_is_deleted_meanwhile_is_an_error(expiring: logmq.Broker, reader: Reader) -> None:
+    """The reader asked for that message, so it has to learn that it is gone."""
+    with pytest.raises((logmq.OffsetOutOfRange, httpx.HTTPStatusError), match=r"no longer kept|416"):
+        reader(expiring, 0)

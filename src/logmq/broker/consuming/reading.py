@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TypeVar
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.records import RecordPage, records_in, size_of
-from logmq.errors import Damaged, UnreadableBatch
+from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import LAST_BATCHES_SIZE_MAX, LAST_FRAMES_SIZE_MAX, READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import batches, frames
@@ -19,11 +20,22 @@ _FIRST_STEP_SIZE = 16 * 1024
 _FEW = 500
 """Records that take a millisecond or two to extract."""
 
+_Result = TypeVar("_Result")
+
 
 async def read(broker: BrokerCore, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
     """See `Records.read`; does not wait if the data is in the page cache."""
     chunk = broker.records.read_nowait(partition, offset, size_max)
     return await broker.records.read(partition, offset, size_max) if chunk is None else chunk
+
+
+async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[_Result]]) -> _Result:
+    """Read from the first offset of a partition, which was `start_offset`, even if retention moves it meanwhile."""
+    while True:
+        try:
+            return await read_from(start_offset)
+        except OffsetOutOfRange as error:
+            start_offset = error.log_start_offset
 
 
 async def find_records(

@@ -59,6 +59,7 @@ from logmq.protocols.text.requests import (
     ConsumeEdge,
     ConsumeMany,
     Done,
+    Edge,
     Follow,
     Invalid,
     ProduceMessages,
@@ -327,7 +328,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
                 self._refuse(request, error)
             case ConsumeEdge(partition, edge):
                 offset = resolve(self._broker, partition, edge)
-                self._read(ConsumeRun(self._cursor, partition, [offset]))
+                self._read(ConsumeRun(self._cursor, partition, [offset], is_at_earliest=edge is Edge.EARLIEST))
             case ConsumeMany(partition, start, count):
                 self._read(MessageReading(self._cursor, access, partition, start, count))
             case Follow(partition, start):

@@ -17,7 +17,7 @@ from typing import Protocol, TypeAlias
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.values import ChunkMessages, LargeBatch, messages_of
-from logmq.errors import LogMQError, UnknownPartition
+from logmq.errors import LogMQError, OffsetOutOfRange, UnknownPartition
 from logmq.limits import KIB, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import EOF, code_of, end, error_line, messages
@@ -160,12 +160,16 @@ def resolve(broker: BrokerCore, partition: TopicPartition, start: Start) -> int:
 class ConsumeRun:
     """CONSUME lines without a count: one MESSAGE, EOF or ERR for each offset."""
 
-    __slots__ = ("_cursor", "_index", "_offsets", "_passed", "_result", "partition", "unpack")
+    __slots__ = ("_cursor", "_index", "_is_at_earliest", "_offsets", "_passed", "_result", "partition", "unpack")
 
     unpack: Callable[[], None]
 
-    def __init__(self, cursor: ChunkCursor, partition: TopicPartition, offsets: list[int]) -> None:
+    def __init__(
+        self, cursor: ChunkCursor, partition: TopicPartition, offsets: list[int], *, is_at_earliest: bool = False
+    ) -> None:
+        """With `is_at_earliest`, the only offset stands for the start of the log, and moves with it."""
         self._cursor = cursor
+        self._is_at_earliest = is_at_earliest
         self.partition = partition
         self._offsets = offsets
         self._index = 0
@@ -201,6 +205,9 @@ class ConsumeRun:
             self.unpack = large.unpack
             return ReadingStep.UNPACK
         except LogMQError as error:
+            if self._is_at_earliest and isinstance(error, OffsetOutOfRange):
+                self._passed = error.log_start_offset
+                return b""
             self._next_line(1)
             self._cursor.broker.metrics.text["CONSUME"].failed(code_of(error))
             return error_line(error)
@@ -267,6 +274,7 @@ class MessageReading:
         "_broker",
         "_cursor",
         "_found",
+        "_is_at_earliest",
         "_left",
         "_result",
         "_topic_id",
@@ -289,6 +297,8 @@ class MessageReading:
         self._topic_id = topic_id(broker.topics.get(partition.topic), partition)
         self.partition = partition
         self.offset = resolve(broker, partition, start)
+        self._is_at_earliest = start is Edge.EARLIEST
+        """Until the first read has succeeded, the offset moves with the start of the log."""
         self._left = count
         self._until: int | None = None
         """The offset at which a FOLLOW ends if its client does not wait for more."""
@@ -313,6 +323,9 @@ class MessageReading:
             self.unpack = large.unpack
             return ReadingStep.UNPACK
         except LogMQError as error:
+            if self._is_at_earliest and isinstance(error, OffsetOutOfRange):
+                self.offset = error.log_start_offset
+                return b""
             self.done = True
             self._broker.metrics.text["FOLLOW" if self._left is None else "CONSUME"].failed(code_of(error))
             return error_line(error)
@@ -350,6 +363,7 @@ class MessageReading:
         found = self._found or self._next_messages()
         if found is None:
             return ReadingStep.READ
+        self._is_at_earliest = False
         if found.first_offset == found.next_offset:
             self.offset = max(self.offset, found.next_offset)  # it may have been inside the last message
             if self._left is not None or self._until is not None:

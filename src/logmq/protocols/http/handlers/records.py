@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -10,7 +11,7 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.consuming.reading import find_records
+from logmq.broker.consuming.reading import find_records, from_earliest
 from logmq.broker.consuming.records import NO_TIME, RecordPage
 from logmq.broker.producing.contents import Content
 from logmq.errors import OffsetOutOfRange
@@ -43,7 +44,7 @@ from logmq.protocols.http.records.new_records import (
     nth_record,
     only_record,
 )
-from logmq.protocols.http.records.offsets import resolve_offset
+from logmq.protocols.http.records.offsets import EARLIEST, resolve_offset
 from logmq.protocols.http.records.producing import Placed, check_record_count, produce_contents, topic_for
 from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, Values, answers_of
 from logmq.protocols.http.requests.bodies import (
@@ -233,14 +234,15 @@ async def read_records(request: Request) -> Response:
     topic = context.broker.topics.check_partition(partition)
     offset = await resolve_offset(context, partition, query.offset)
     count = 1 if kind == BYTES else query.count
-    found = await find_records(context.broker, partition, offset, count, query.bytes_max)
+    find = partial(find_records, context.broker, partition, count_max=count, size_max=query.bytes_max)
+    found = await (from_earliest(offset, find) if query.offset == EARLIEST else find(offset))
     deadline = asyncio.get_running_loop().time() + query.timeout_ms / 1000
     while not found.records and (left_s := deadline - asyncio.get_running_loop().time()) > 0:
         if not await wait_for_client(request, context.broker.records.wait_any({partition: found.next_offset}, left_s)):
             break
         # The right may have been revoked meanwhile.
         access_of(request).require(Operation.READ, ResourceType.TOPIC, partition.topic)
-        found = await find_records(context.broker, partition, found.next_offset, count, query.bytes_max)
+        found = await find(found.next_offset)
     if kind == BYTES:
         return _answer_value(partition, found)
     async with cancel_on_disconnect(context, request.receive):

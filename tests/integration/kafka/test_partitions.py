@@ -21,7 +21,7 @@ def broker(way: Way | None, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 def test_twelve_partitions(kafka: Driver, topic_name: str) -> None:
     """Each of twelve partitions has its own messages in their order, and one consumer reads them all."""
     sent = [Message(b"%d" % number, partition=number % 12) for number in range(120)]
-    kafka.produce(topic_name, sent)
+    kafka.produce(topic_name, sent, idempotent=True)  # otherwise the order is lost if a cluster refuses the first
     found = kafka.consume(topic_name, 120, dict.fromkeys(range(12), EARLIEST))
     for partition in range(12):
         here = [message for message in found if message.partition == partition]

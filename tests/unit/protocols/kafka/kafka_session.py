@@ -271,7 +271,10 @@ async def stage(directory: Path, config: Config | None = None) -> AsyncIterator[
         broker = await BrokerCore.start(meta, store, config, clock)
         security = await Security.open(meta, config, clock)
         broker.metrics.quotas = security.quotas.metrics
-        yield Stage(HeldBroker(broker), security, config, clock, intake)
+        try:
+            yield Stage(HeldBroker(broker), security, config, clock, intake)
+        finally:
+            await broker.stop()
     finally:
         await store.close()
         await meta.close()

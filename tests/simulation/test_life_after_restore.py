@@ -31,7 +31,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.transactions import hanging
 from logmq.broker.transactions.transaction import ProducerIdentity
 from logmq.clock import SYSTEM_CLOCK
-from logmq.config import Config, SyncMode
+from logmq.config import Config
 from logmq.errors import Damaged
 from logmq.model import TRANSACTIONS_TOPIC, Format
 from logmq.protocols.kafka.context import KafkaContext
@@ -48,8 +48,8 @@ Files = dict[str, bytes]
 
 @asynccontextmanager
 async def started(path: Path, clock: StillClock | None = None) -> AsyncIterator[AdminSession]:
-    """A broker with the topic `orders`, started as `logmq serve` starts it."""
-    config, clock = Config(data_dir=path, sync=SyncMode("never")), clock or StillClock()
+    """A broker with the topic `orders`, started as `logmq serve` starts it. G8 needs the default, `sync=always`."""
+    config, clock = Config(data_dir=path), clock or StillClock()
     async with AsyncExitStack() as stack:
         directory = Directory(path)
         stack.callback(directory.close)

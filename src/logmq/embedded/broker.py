@@ -274,14 +274,18 @@ class Broker(Log):
         self, partition: TopicPartition, offset: Offset, count: int | None, *, follows: bool
     ) -> Iterator[Message]:
         running = self._thread()
+        position = running.call(running.direct.start(partition, offset))
+        read = running.direct.read_earliest if offset == "earliest" else running.direct.read
         while count is None or count > 0:
-            messages, offset, is_end = running.call(running.direct.read(partition, offset, count))
+            messages, following = running.call(read(partition, position, count))
+            read = running.direct.read
             yield from messages
             count = None if count is None else count - len(messages)
-            if self._closed or (is_end and not follows):
+            if self._closed or (following == position and not follows):
                 return
-            if is_end:
-                running.call(running.direct.wait(partition, offset, _FOLLOW_S))
+            if following == position:
+                running.call(running.direct.wait(partition, position, _FOLLOW_S))
+            position = following
 
     def commit(self, group: str, topic: str, offset: int, *, partition: int = 0) -> None:
         """Commit `offset` for a group, and return once it is durable.

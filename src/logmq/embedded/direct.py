@@ -52,14 +52,6 @@ class _PlainMessage(Message):
         return repr(Message(*self))
 
 
-class Page(NamedTuple):
-    """The result of one read. It may have no messages before the end of the log, where records were aborted."""
-
-    messages: list[Message]
-    next_offset: int
-    is_end: bool
-
-
 class Direct:
     """The broker's log as the program sees it."""
 
@@ -86,18 +78,20 @@ class Direct:
         bounds = self._broker.records.bounds(partition)
         return bounds.log_start_offset if offset == "earliest" else bounds.last_stable_offset
 
-    async def read(self, partition: TopicPartition, offset: int | str, count: int | None) -> Page:
-        """The messages of one chunk from `offset` on, which may be `earliest` or `latest`. Raises: LogMQError."""
-        start, read_from = await self.start(partition, offset), partial(self._read, partition, count=count)
-        return await (from_earliest(start, read_from) if offset == "earliest" else read_from(start))
-
-    async def _read(self, partition: TopicPartition, offset: int, count: int | None) -> Page:
+    async def read(self, partition: TopicPartition, offset: int, count: int | None) -> tuple[list[Message], int]:
+        """The messages of one chunk from `offset` on, and where to continue; none at the end. Raises: LogMQError."""
         topic = self._broker.topics.check_partition(partition)
         chunk = await read(self._broker, partition, offset, READ_SIZE)
         found = records_in(topic, chunk, offset, count_max=count)
         kind = _PlainMessage if chunk.is_plain(topic) else Message
         messages = [kind(one.offset, one.value, one.key, one.headers, _time_of(one)) for one in found.records]
-        return Page(messages, found.next_offset, is_end=found.next_offset == offset)
+        return messages, found.next_offset
+
+    async def read_earliest(
+        self, partition: TopicPartition, offset: int, count: int | None
+    ) -> tuple[list[Message], int]:
+        """As `read`, for an offset that stands for the start of the log and moves with it."""
+        return await from_earliest(offset, partial(self.read, partition, count=count))
 
     async def wait(self, partition: TopicPartition, offset: int, timeout_s: float) -> None:
         """Wait until there may be something at or after `offset`, or the time is over."""

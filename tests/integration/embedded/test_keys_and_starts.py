@@ -53,6 +53,11 @@ def test_reading_from_latest_returns_nothing_that_is_stored_already(broker: logm
     assert [message.payload for message in broker.read("orders")] == [b"one", b"two"]
 
 
+def test_reading_no_messages_still_needs_the_topic(broker: logmq.Broker) -> None:
+    with pytest.raises(logmq.UnknownTopic):
+        list(broker.read("missing", count=0))
+
+
 @pytest.mark.parametrize(("start", "first"), [((), b"new"), (("latest",), b"new"), (("earliest",), b"old")])
 def test_following_starts_with_new_messages(broker: logmq.Broker, start: tuple[str, ...], first: bytes) -> None:
     """Unless it is told to start with the earliest."""

@@ -96,10 +96,19 @@ class ServedQueue:
                 break
         attempts = list(map(lock.attempts.__getitem__, selection.found))
         payloads = selection.payloads() if handout.request.wants_values else None
-        data = b"".join(selection.batches()) if payloads is None else b""
-        jobs = (index, lock.token, lock.duration_ms, selection.found, attempts, data)
         handout.taken.append(
-            Taken(topic.name, *jobs, topic.format is Format.PLAIN, queue.settings.attempts_max, payloads)
+            Taken(
+                topic=topic.name,
+                partition=index,
+                token=lock.token,
+                lock_ms=lock.duration_ms,
+                offsets=selection.found,
+                attempts=attempts,
+                data=b"".join(selection.batches()) if payloads is None else b"",
+                is_plain=topic.format is Format.PLAIN,
+                attempts_max=queue.settings.attempts_max,
+                payloads=payloads,
+            )
         )
         queue.counters.taken += len(attempts)
         handout.size_left -= selection.size

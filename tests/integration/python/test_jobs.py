@@ -82,6 +82,7 @@ def test_raise_errors_lets_the_exception_through_after_the_retry(log: Any, name:
     topic, queue = filled(log, name, b"a", backoff=3600)
     with pytest.raises(ValueError, match="file"), next(topic.jobs(name, raise_errors=True)):
         raise ValueError("no file \udcff")  # as in a file name that is not UTF-8
+    assert counts(queue) == (0, 1, 0, 0)
     assert [job.error for job in queue.list_jobs("delayed")] == [r"ValueError: no file \udcff"]
 
 

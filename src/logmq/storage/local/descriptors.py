@@ -9,7 +9,6 @@ import fcntl
 import os
 import threading
 from collections.abc import Callable
-from itertools import islice
 from typing import Protocol, Self
 from weakref import ref
 
@@ -91,7 +90,8 @@ class Descriptors:
 
     def _free_some(self) -> bool:
         """Let files give back their descriptors; returns False if none has one."""
-        batch = list(islice(self._owners.values(), min(_BATCH, self._limit // 2 + 1)))
+        # Copied in one step, because other threads close descriptors without the lock.
+        batch = list(self._owners.values())[: min(_BATCH, self._limit // 2 + 1)]
         owners = [owner for one in batch if (owner := one()) is not None]
         clean = [owner for owner in owners if not owner.unsynced]
         if clean:

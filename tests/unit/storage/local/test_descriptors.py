@@ -5,11 +5,15 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator
+from contextlib import closing
+from itertools import count, takewhile
 from pathlib import Path
 
 import pytest
+from tests.interruptions import interrupted
 
 from logmq.storage import system
+from logmq.storage.local.descriptors import Descriptors
 from logmq.storage.local.files import Directory, SyncFailed
 
 LIMIT = 16
@@ -104,3 +108,16 @@ def test_clients_may_hold_all_descriptors(directory: Directory, monkeypatch: pyt
     assert open_count(directory) == 1
     other.write_at(0, [b"x"])
     assert file.size() == 0
+
+
+def test_another_thread_may_close_a_file_at_any_moment(tmp_path: Path) -> None:
+    """Closing takes no lock, so it can happen between any two instructions of a thread that frees descriptors."""
+
+    def close_at(moment: int) -> bool:
+        with closing(Directory(tmp_path, 2)) as directory:
+            files = [directory.create(name) for name in "ab"]
+            with interrupted(Descriptors._free_some, lambda number: number == moment and files[1].close()) as numbers:
+                assert directory.create("c").size() == 0
+        return moment in numbers
+
+    assert len(list(takewhile(close_at, count()))) > 20

@@ -180,7 +180,7 @@ class LocalCompaction:
         _log.info("compacted", extra={"partition": str(log.spec.partition), **freed})
 
     async def _note(self, log: PartitionLog, compacted: Compacted) -> None:
-        existing = {one.spec.log_id for one in self._logs.values()}
+        existing = {one.spec.log_id for one in list(self._logs.values())}  # the commit thread changes them
         others = {one: noted for one, noted in self._compacted.items() if one in existing}
         self._compacted = {**others, log.spec.log_id: compacted}
         await self._maintenance.in_thread(notes.write, self._files, self._compacted)

@@ -8,14 +8,17 @@ from pathlib import Path
 import pytest
 from tests.batches import with_producer
 from tests.contract.stores import LocalBackend, SimulatedBackend
+from tests.interruptions import interrupted
 from tests.unit.storage.local.compaction.compacted_log import T0, Writer, batch_of, compact, compacted_bench, records_in
 
 from logmq.config import DAY
 from logmq.limits import MIB
+from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.storage.compaction import outdated
 from logmq.storage.engine import Append, Appended, ProducerBatch
+from logmq.storage.local.compaction.compaction import LocalCompaction
 
 
 @pytest.mark.parametrize("kind", ["real", "simulated"])
@@ -38,6 +41,18 @@ async def test_the_last_record_of_each_key_stays(kind: str, tmp_path: Path) -> N
         await writer.write(store, 100)
         await compact(store, bench)
         writer.check(await records_in(store))
+
+
+async def test_topics_may_be_created_while_a_compaction_ends() -> None:
+    """The commit thread adds their logs at any moment, also while the event loop notes the result."""
+    bench = compacted_bench()
+    async with SimulatedBackend(seed=1).open(bench) as store:
+        await Writer(1, bench).write(store, 100)
+        await store.create([bench.spec("other")])
+        logs, other = store._logs, store._logs[TopicPartition("other", 0)]
+        with interrupted(LocalCompaction._note, lambda number: logs.setdefault(TopicPartition("new", number), other)):
+            await compact(store, bench)
+        assert store._maintenance.compaction._compacted.keys() == {logs[T0].spec.log_id}
 
 
 async def test_a_deleted_key_goes_in_the_end() -> None:

@@ -30,7 +30,7 @@ from pkgutil import walk_packages
 from typing import Any, NamedTuple, NoReturn
 
 import logmq
-from logmq.loading import hide_hypothesis
+from logmq.server.connections import import_kafka
 
 _PYTHON = [sys.executable, "-m"]
 _SET_CHILD_SUBREAPER = 36
@@ -141,7 +141,7 @@ def _adopt_orphans(adopt: bool) -> None:
 
 
 def _import_all() -> None:
-    hide_hypothesis()
+    import_kafka()  # first, so that kio leaves Hypothesis alone
     for module in walk_packages(logmq.__path__, "logmq."):
         if not module.name.endswith(("__main__", "pytest_plugin")) and not module.name.startswith("logmq.celery."):
             import_module(module.name)

@@ -6,15 +6,18 @@ thousands, and hardly any is garbage, so collecting would only waste a tenth of 
 
 from __future__ import annotations
 
+import _thread
 import builtins
 import gc
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any
 
 _owns_collector = False
+_importing = _thread.allocate_lock()
+"""Keeps a second thread from using a module that `_import_with` has not finished."""
 
 
 def own_the_collector() -> None:
@@ -42,13 +45,15 @@ def loading() -> Iterator[None]:
             gc.enable()
 
 
-def hide_hypothesis() -> None:
-    """Make Hypothesis look absent to this process, which must be LogMQ's own.
+def import_without_hypothesis(name: str) -> None:
+    """Import a module that would import Hypothesis if it is installed. Only to this module does it look absent."""
 
-    kio imports it if it is installed. It then takes seconds to make tables of Unicode, while the first Kafka client
-    waits, and leaves them in the working directory.
-    """
-    sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]  # None makes an import fail
+    def import_others(module_name: str, *arguments: Any) -> Any:
+        if module_name.partition(".")[0] == "hypothesis":
+            raise ModuleNotFoundError(name=module_name)
+        return builtins.__import__(module_name, *arguments)
+
+    _import_with(import_others, name)
 
 
 def import_unfrozen(name: str) -> None:
@@ -59,16 +64,28 @@ def import_unfrozen(name: str) -> None:
     import datetime  # noqa: PLC0415
 
     real = next(one for one in datetime.datetime.__mro__ if one.__module__ == "datetime")
-    if real is datetime.datetime or name in sys.modules:
-        return
-    from importlib.util import find_spec, module_from_spec  # noqa: PLC0415
 
     def import_real(module_name: str, *arguments: Any) -> Any:
         module = builtins.__import__(module_name, *arguments)
         return SimpleNamespace(**{**vars(module), "datetime": real}) if module is datetime else module
 
-    spec = find_spec(name)
-    assert spec is not None and spec.loader is not None
-    module = sys.modules[name] = module_from_spec(spec)
-    vars(module)["__builtins__"] = {**vars(builtins), "__import__": import_real}
-    spec.loader.exec_module(module)
+    if real is not datetime.datetime:
+        _import_with(import_real, name)
+
+
+def _import_with(import_function: Callable[..., Any], name: str) -> None:
+    """Import a module, unless it is loaded already, and let its import statements call `import_function`."""
+    from importlib.util import find_spec, module_from_spec  # noqa: PLC0415
+
+    with _importing:
+        if name in sys.modules:
+            return
+        spec = find_spec(name)
+        assert spec is not None and spec.loader is not None
+        module = sys.modules[name] = module_from_spec(spec)
+        vars(module)["__builtins__"] = {**vars(builtins), "__import__": import_function}
+        try:
+            spec.loader.exec_module(module)
+        except BaseException:  # such as Ctrl-C: the next attempt must not find half a module
+            del sys.modules[name]
+            raise

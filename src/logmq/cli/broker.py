@@ -10,7 +10,6 @@ from typing import Any
 
 from logmq.config import SETTINGS, load_config
 from logmq.config.kinds import FILE
-from logmq.loading import hide_hypothesis
 
 CONFIG = "config"
 """The name of the flag for the configuration file, the only one that is not a setting."""
@@ -56,7 +55,6 @@ def run_broker(flags: Mapping[str, Any]) -> int:
     from logmq.server.systems import check_system  # noqa: PLC0415
 
     check_system()
-    hide_hypothesis()
     from logmq.server import logs  # noqa: PLC0415
     from logmq.server.loops import new_loop  # noqa: PLC0415
     from logmq.server.process import OwnProcess  # noqa: PLC0415

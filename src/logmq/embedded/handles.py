@@ -13,6 +13,7 @@ from logmq.client.errors import ClientClosed
 from logmq.client.tls import ClientTls
 from logmq.embedded.host import BrokerClosed
 from logmq.errors import InvalidConfig
+from logmq.server.connections import import_kafka
 from logmq.server.host import Started
 
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
@@ -35,6 +36,7 @@ class OwnClients:
                 "this broker requires a login, which its own topic handles do not have:"
                 " use logmq.Client(broker.address, user=..., password=...)"
             )
+        import_kafka()  # here, or the first call would spend its timeout on waiting for the broker to do it
         host, port = started.addresses[0]
         tls = ClientTls(verify=False) if started.config.tls == "require" else None  # the peer is this process
         seeds = [Address(_LOOPBACK.get(host, host), port, tls)]

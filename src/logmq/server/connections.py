@@ -15,7 +15,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import REFUSED_COUNT_MAX
-from logmq.loading import import_unfrozen, loading
+from logmq.loading import import_unfrozen, import_without_hypothesis, loading
 from logmq.protocols.client_identity import own_address, session_of
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector, WireProtocol
@@ -211,7 +211,7 @@ class Connections:
             if wire is WireProtocol.HTTP:
                 self._enable_http(await asyncio.to_thread(_import_http))
             else:
-                await asyncio.to_thread(_import_kafka)
+                await asyncio.to_thread(import_kafka)
                 self._enable_kafka()
         except Exception:
             _log.exception(f"{wire} could not be loaded")
@@ -263,12 +263,14 @@ class Connections:
 def load_protocols() -> None:
     """Import all protocols now. In a cluster, a pause for a later import could cost the broker its lease."""
     _import_http()
-    _import_kafka()
+    import_kafka()
 
 
-def _import_kafka() -> None:
-    """Takes about 200 ms of processor time the first time."""
+def import_kafka() -> None:
+    """Import Kafka's protocol, which takes about 200 ms of processor time the first time."""
     with loading():
+        # Hypothesis would take seconds to make tables of Unicode, and leave them in the working directory.
+        import_without_hypothesis("kio.static._phantom")
         import_unfrozen("kio.static.primitive")
         import_module("logmq.protocols.kafka.connection")
         import_module("logmq.protocols.kafka.dispatch").load_handlers()

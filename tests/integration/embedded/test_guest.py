@@ -112,6 +112,17 @@ def test_nothing_of_the_process_is_changed(program: Program) -> None:
     """) == ["True 120"]
 
 
+def test_hypothesis_is_left_to_the_program(program: Program, tmp_path: Path) -> None:
+    """kio would import it, which then takes seconds to write tables of Unicode into the working directory."""
+    assert program("""
+        import sys, logmq
+        logmq.Broker().topic("orders").send(b"x")
+        print("kio" in sys.modules, "hypothesis" in sys.modules)
+        import hypothesis
+    """) == ["True False"]
+    assert not (tmp_path / ".hypothesis").exists()
+
+
 def test_signals_are_left_to_the_programs_threads(program: Program) -> None:
     """A program that waits for SIGTERM gets it, although the broker's threads are older than its signal mask."""
     assert program("""
@@ -195,6 +206,21 @@ def test_it_can_start_after_the_main_thread_has_returned(program: Program) -> No
             print(logmq.Broker().topic("orders").send(b"x").offset)
         threading.Thread(target=late).start()
     """) == ["0"]
+
+
+def test_no_import_counts_against_the_timeout_of_the_first_send(program: Program) -> None:
+    """Without bytecode caches, a busy machine can take longer to import Kafka's protocol than a send may wait."""
+    assert program("""
+        import sys, logmq
+        at_connect = []
+        def note(event, _):
+            if event == "socket.connect" and not at_connect:
+                at_connect.extend(sys.modules)
+        sys.modules["uvloop"] = None  # it connects without an audit event
+        sys.addaudithook(note)
+        logmq.Broker().topic("orders").send(b"x")
+        print([name for name in {*sys.modules} - {*at_connect} if name.startswith("logmq.protocols")])
+    """) == ["[]"]
 
 
 def test_ctrl_c_during_the_start_is_raised(program: Program) -> None:
@@ -283,9 +309,8 @@ def test_a_frozen_date_does_not_reach_the_broker(tool: str) -> None:
 def test_it_can_be_loaded_while_time_is_frozen(program: Program) -> None:
     """Its modules then get freezegun's classes and functions. A group's member stays although years seem to pass."""
     assert program("""
-        import json, sys, urllib.request, freezegun
+        import json, urllib.request, freezegun
         from confluent_kafka import Consumer, Producer
-        sys.modules["hypothesis"] = None
         with freezegun.freeze_time("2001-01-01") as frozen:
             import logmq.testing
             broker = logmq.testing.Broker("data", sync="10ms")

@@ -44,9 +44,30 @@ test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, fiv
 	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) failed="$$failed tests" ;; esac; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-# Long tests are spread one by one: a single file has most of the simulations.
-test-long: $(VENV)/.installed-dev ## The campaigns that take long: power cuts, kill -9, bit flips, fuzzing, a soak
-	$(PYTEST) --dist worksteal -m "long or hypothesis" --hypothesis-profile=long $(PYTEST_ARGS)
+# The parts of the long run. A test belongs to the part that names the path nearest to it, so `other` gets whatever is left.
+LONG_PARTS := storage recovery simulated-cluster simulated-broker fuzz properties kill faults cluster kafka other
+LONG_storage := tests/simulation
+LONG_recovery := $(addprefix tests/simulation/,test_bit_rot.py test_mixed_files.py test_life_after_restore.py backup)
+LONG_simulated-cluster := tests/simulation/cluster
+LONG_simulated-broker := tests/simulation/interleaving tests/simulation/queues
+LONG_fuzz := tests/fuzz
+LONG_properties := tests/unit
+LONG_kill := tests/faults/test_kill.py
+LONG_faults := tests/faults
+LONG_cluster := tests/integration/cluster
+LONG_kafka := tests/integration/kafka tests/oracle
+LONG_other := tests
+LONG_PATHS := $(foreach part,$(LONG_PARTS),$(LONG_$(part)))
+LONG_TARGETS := $(addprefix test-long-,$(LONG_PARTS))
+# Long tests are spread one by one: a single file may have most of a part.
+PYTEST_LONG := $(PYTEST) --dist worksteal -m "long or hypothesis" --hypothesis-profile=long
+
+.PHONY: $(LONG_TARGETS)
+test-long: $(VENV)/.installed-dev ## The campaigns that take hours; test-long-PART runs one part (see CONTRIBUTING.md)
+	$(PYTEST_LONG) $(PYTEST_ARGS)
+
+$(LONG_TARGETS): test-long-%: $(VENV)/.installed-dev
+	$(PYTEST_LONG) $(LONG_$*) $(addprefix --ignore=,$(filter-out $(LONG_$*),$(LONG_PATHS))) $(PYTEST_ARGS)
 
 lint: lint-style lint-form lint-types lint-layers docs ## Style, form, types, layers, and the links of the documentation
 

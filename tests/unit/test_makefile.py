@@ -184,6 +184,20 @@ def test_no_tests_at_all_fail_the_run(checkout: Checkout) -> None:
     assert checkout.make("test", variables={"FAIL": "python", "STATUS": "5"}).returncode != 0
 
 
+def test_every_long_test_is_in_one_part(checkout: Checkout) -> None:
+    """Each part runs its own paths and ignores those of all others, and one part has `tests` for the rest."""
+    parts = re.findall(r"^LONG_([a-z-]+) :=", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert checkout.make(*(f"test-long-{part}" for part in parts)).returncode == 0
+    calls = [call.split() for call in checkout.calls() if "pytest" in call]
+    runs = [[word for word in call if word.startswith("tests")] for call in calls]
+    paths = [path for run in runs for path in run]
+    assert len(calls) == len(parts) and "tests" in paths and all((ROOT / path).exists() for path in paths)
+    for call, run in zip(calls, runs, strict=True):
+        ignored = [word.removeprefix("--ignore=") for word in call if word.startswith("--ignore=")]
+        assert sorted(run + ignored) == sorted(paths) == sorted(set(paths))
+    assert all(f"| `{part}` |" in (ROOT / "CONTRIBUTING.md").read_text() for part in parts)
+
+
 def test_a_failed_installation_is_tried_again(checkout: Checkout) -> None:
     """No stamp is left when pip failed."""
     assert checkout.make("serve", variables={"FAIL": "python"}).returncode != 0

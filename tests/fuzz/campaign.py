@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from time import monotonic, process_time
+from time import process_time
 
 from tests.fuzz.mutator import Mutator
 from tests.fuzz.target import Target
@@ -68,10 +68,11 @@ def run(target: Target, count: int, seed: int, *, first: int = 0) -> Result:
 
 
 def _give(feed: Callable[[bytes], None], data: bytes, target: Target, seed: int, number: int) -> None:
-    began = monotonic()
+    began = process_time()  # a busy machine is no error
     try:
         feed(data)
-        assert monotonic() - began < _INPUT_S_MAX, f"an input of {len(data)} bytes took {monotonic() - began:.1f} s"
+        took_s = process_time() - began
+        assert took_s < _INPUT_S_MAX, f"an input of {len(data)} bytes took {took_s:.1f} s of CPU time"
     except Exception as error:
         error.add_note(f"The input: {data!r}")
         error.add_note(f"To run it again: python -m tests.fuzz {target.name} --seed {seed} --first {number} --count 1")

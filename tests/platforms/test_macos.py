@@ -6,6 +6,7 @@ import ast
 import importlib
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -23,27 +24,25 @@ CALLERS = {
     "storage/system.py": "tests/unit/storage/local",
 }
 """The sources that ask for something that is missing there, and their tests."""
-READERS = (
-    "tests/contract/test_store_contract.py",
-    "tests/unit/protocols/http/test_live_streams.py",
-    "tests/unit/protocols/http/test_read_records.py",
-    "tests/unit/protocols/kafka/test_fetch.py",
-    "tests/unit/protocols/test_text_connection.py",
-)
-"""Every read from a file takes a thread there, which changes when these have their answer."""
-USERS = ("tests/integration/test_first_five_minutes.py", "tests/integration/embedded/test_fixtures.py")
 
 
 @pytest.mark.timeout(600)
 def test_what_differs_works(tmp_path: Path) -> None:
-    """With the README's first commands, and a broker inside a program."""
-    run(tmp_path, "-p", "tests.platforms.real_files", *USERS, *READERS, *CALLERS.values())
+    """The sources that meet a difference, and a broker inside a program."""
+    run(tmp_path, "-p", "tests.platforms.real_files", "tests/integration/embedded/test_fixtures.py", *CALLERS.values())
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_first_five_minutes_work(tmp_path: Path) -> None:
+    """The README's first commands."""
+    run(tmp_path, "tests/integration/test_first_five_minutes.py")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_every_unit_works(tmp_path: Path) -> None:
-    """Also those that should notice nothing."""
+    """Also those that should notice nothing. Every read from a file takes a thread there, so answers come later."""
     run(tmp_path, "-n", "4", "tests/unit")
 
 
@@ -84,10 +83,12 @@ def test_no_other_source_asks_for_what_is_missing() -> None:
     missing = {name: {*dir(importlib.import_module(name))} - {*there[name]} for name in MODULES}
     assert {"fdatasync", "posix_fadvise"} < missing["os"] and "epoll" in missing["select"]
     assert "F_FULLFSYNC" in there["fcntl"]
+    absent = {name for names in missing.values() for name in names}
     found = {
         str(path.relative_to(SOURCES))
         for path in SOURCES.rglob("*.py")
-        for module, name in asked(ast.parse(path.read_text()))
+        if not absent.isdisjoint(re.findall(r"\w+", text := path.read_text()))  # parsing all of them takes seconds
+        for module, name in asked(ast.parse(text))
         if name in missing.get(module, ())
     }
     assert found == set(CALLERS)

@@ -20,6 +20,8 @@ SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
 BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts")
+"""The files of console/tests/browser that `make test` runs."""
 SIZE_MAX = 65_000
 """Bytes that a browser loads, compressed. Readers of a console on a slow line wait for each of them."""
 
@@ -65,7 +67,17 @@ def test_logic() -> None:
 @pytest.mark.timeout(600)
 def test_screens() -> None:
     """Every screen in a browser, on a real broker with data: see console/tests/browser."""
-    run("vitest", "run", "--project", "browser", timeout_s=580)
+    run("vitest", "run", "--project", "browser", *QUICK, timeout_s=580)
+
+
+@needs_node
+@needs_browser
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_what_users_do_on_the_screens() -> None:
+    """The other browser tests."""
+    others = sorted({path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")} - {*QUICK})
+    run("vitest", "run", "--project", "browser", *others, timeout_s=580)
 
 
 @needs_node

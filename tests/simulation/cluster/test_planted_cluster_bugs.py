@@ -292,8 +292,17 @@ PLANTED: dict[Plant, int] = {
     a_checkpoint_is_named_before_it_is_written: 0,
 }
 """Each bug, and the seed to begin with: one that has shown it."""
+QUICK = (
+    heads_are_not_compared,
+    acknowledged_before_the_transaction,
+    a_lost_answer_is_taken_for_a_failure,
+    living_incarnations_are_collected,
+    names_are_used_again,
+    a_checkpoint_is_named_before_it_is_written,
+)
+"""Those that `make test` plants. The others take it several seconds each."""
 SLOW = {heads_are_taken_as_they_were_seen: 0, producers_are_forgotten_by_their_own_clock: 97}
-"""The same for bugs that need longer runs to show."""
+"""Bugs that need longer runs to show, with their seeds."""
 
 
 def search(seeds: Iterable[int], length_s: float) -> None:
@@ -309,7 +318,9 @@ def search(seeds: Iterable[int], length_s: float) -> None:
     pytest.fail("no run noticed")
 
 
-@pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
+@pytest.mark.parametrize(
+    "plant", [pytest.param(one, id=one.__name__, marks=() if one in QUICK else pytest.mark.long) for one in PLANTED]
+)
 def test_the_short_campaign_finds_it(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
     """The audit fails in one of the runs that `make test` makes."""
     plant(monkeypatch)

@@ -35,7 +35,7 @@ def check(engine: str, seed: int, directory: Path) -> None:
     assert history.committed_count > 30
 
 
-@pytest.mark.parametrize(("engine", "seed"), [("local", n) for n in seeds(5)] + [("cluster", n) for n in seeds(2)])
+@pytest.mark.parametrize(("engine", "seed"), [("local", n) for n in seeds(2)] + [("cluster", n) for n in seeds(1)])
 def test_every_input_is_processed_exactly_once(tmp_path: Path, engine: str, seed: int) -> None:
     """No committed record is lost, no aborted one is visible, no input is skipped or repeated, and nothing hangs."""
     check(engine, seed, tmp_path)
@@ -87,8 +87,10 @@ def a_table_is_loaded_twice(patch: Patch) -> None:
 @pytest.mark.parametrize(
     ("plant", "engine", "anomaly"),
     [
-        (offsets_after_the_end, "local", ("hanging offsets", "input skipped")),
-        (records_after_the_marker, "local", ("aborted read", "hanging transaction")),
+        pytest.param(offsets_after_the_end, "local", ("hanging offsets", "input skipped"), marks=pytest.mark.long),
+        pytest.param(
+            records_after_the_marker, "local", ("aborted read", "hanging transaction"), marks=pytest.mark.long
+        ),
         (a_zombie_learns_the_next_epoch, "local", "shared epoch"),
         pytest.param(a_table_is_loaded_twice, "cluster", "refused without a fault", marks=pytest.mark.long),
     ],

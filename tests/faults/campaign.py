@@ -1,22 +1,21 @@
 """Rounds of load on one growing data directory, each with a violent end.
 
 After each restart every acknowledged message must be at its offset, each client's order kept, nothing there that was
-not sent, nothing lost that a reader has seen, and the files must consist of frames only. Kafka clients, if there are
-any, live through all rounds, and their history is checked in the end.
+not sent, nothing lost that a reader has seen, and the files must consist of frames only.
+
+The clients end with each round, unlike those of `together/campaign.py` outlive their broker.
 """
 
 from __future__ import annotations
 
 import shutil
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Protocol
 
-from tests.faults.history_checker import Anomaly, check
-from tests.faults.kafka_load import KafkaLoad
 from tests.faults.ledger import Ledger
 from tests.faults.load import Committer, Follower, Peer, Sender, drive, take_the_last
 from tests.integration.broker import BrokerProcess, logmq
@@ -43,14 +42,6 @@ class Ending(Protocol):
         ...
 
 
-class AnomaliesFound(AssertionError):
-    """The history of Kafka clients shows broken promises."""
-
-    def __init__(self, anomalies: Sequence[Anomaly]) -> None:
-        super().__init__(f"{len(anomalies)} anomalies:\n" + "\n".join(map(str, anomalies[:20])))
-        self.kinds = {anomaly.kind for anomaly in anomalies}
-
-
 class Kill:
     """kill -9. It loses nothing acknowledged in any mode, as the page cache outlives the process."""
 
@@ -75,55 +66,27 @@ def free_port(rng: Random) -> int:
 class Campaign:
     """A data directory, the answers of clients, and rounds of load that end with `ending`."""
 
-    def __init__(
-        self,
-        data_dir: Path,
-        seed: int,
-        ending: Ending,
-        *,
-        kafka: bool = False,
-        variables: Mapping[str, str] | None = None,
-    ) -> None:
-        """`kafka` adds Kafka clients; `variables` are for the brokers' environment."""
+    def __init__(self, data_dir: Path, seed: int, ending: Ending) -> None:
         self._data_dir = data_dir
-        self._seed = seed
         self._rng = Random(seed)
         self._ending = ending
         self._ledger = Ledger()
         self._followers: Sequence[Follower] = ()
         self._topics: list[str] = []
         self._committer: Committer | None = None
-        self._with_kafka = kafka
-        self._kafka: KafkaLoad | None = None
-        # Ports of concurrent campaigns must differ though their seeds may not.
-        self._flags = [*FLAGS, f"--port={free_port(Random())}"] if kafka else FLAGS
-        self._variables = variables
         self.interrupted_starts = 0
 
     @property
     def message_count(self) -> int:
-        """The number of acknowledged messages in the text protocol."""
+        """The number of acknowledged messages."""
         return self._ledger.message_count
-
-    @property
-    def kafka_message_count(self) -> int:
-        """The number of acknowledged messages of Kafka clients."""
-        return 0 if self._kafka is None else len(self._kafka.history.acknowledged)
 
     def run(self, round_count: int) -> None:
         """Run the rounds, then check everything from the start, also with `logmq verify`."""
-        try:
-            for round in range(round_count):
-                self._play(round, self._ending.sync_modes[round % len(self._ending.sync_modes)])
-            with self._start() as broker:
-                self._check(broker)
-                if self._kafka is not None:
-                    self._kafka.settle()
-        finally:
-            if self._kafka is not None:
-                self._kafka.stop()
-        if self._kafka is not None and (anomalies := check(self._kafka.history)):
-            raise AnomaliesFound(anomalies)
+        for round in range(round_count):
+            self._play(round, self._ending.sync_modes[round % len(self._ending.sync_modes)])
+        with self._start() as broker:
+            self._check(broker)
         self._ledger.check_all(self._data_dir)
         if self._ending.leaves_doubt:  # as an operator would, who has seen that the logs lack nothing
             for path in self._data_dir.glob("*.torn"):
@@ -132,7 +95,7 @@ class Campaign:
         assert code == 0, words
 
     def _start(self, *flags: str, await_ready: bool = True) -> BrokerProcess:
-        return BrokerProcess(self._data_dir, *flags, *self._flags, variables=self._variables, await_ready=await_ready)
+        return BrokerProcess(self._data_dir, *flags, *FLAGS, await_ready=await_ready)
 
     def _play(self, round: int, mode: str) -> None:
         if self._rng.random() < 0.25:
@@ -140,7 +103,6 @@ class Campaign:
         with self._start(f"--sync={mode}") as broker:
             if round == 0:
                 assert broker.ask(*[b"CREATE %b" % topic.encode() for topic in TOPICS]) == [b"OK"] * len(TOPICS)
-                self._kafka = KafkaLoad(broker.port, self._seed) if self._with_kafka else None
             self._check(broker)
             self._load(broker, round)
 
@@ -163,8 +125,6 @@ class Campaign:
         followers = [Follower(port, topic, self._ledger.checked_end(topic)) for topic in TOPICS]
         committer = Committer(port, TOPICS[0], self._committer)
         peers: list[Peer] = [*senders, *followers, committer]
-        if self._kafka is not None:
-            self._kafka.await_answers()
         # Now and then long enough to fill a journal file and to make a checkpoint under load.
         drive(peers, rng.uniform(0.0, 0.1 if rng.random() < 0.9 else 0.8))
         self._ending.strike(broker)
@@ -181,13 +141,12 @@ class Campaign:
             assert self._committer.acknowledged <= committed <= self._committer.sent
 
 
-def play(data_dir: Path, seed: int, round_count: int, ending: Ending, *, kafka: bool = False) -> None:
+def play(data_dir: Path, seed: int, round_count: int, ending: Ending) -> None:
     """Run a campaign from a seed; its data directory is kept if it fails."""
     print(f"seed {seed}, data in {data_dir}")
-    campaign = Campaign(data_dir, seed, ending, kafka=kafka)
+    campaign = Campaign(data_dir, seed, ending)
     campaign.run(round_count)
     size = sum(path.stat().st_size for path in data_dir.iterdir())
     print(f"{round_count} rounds under load, {campaign.interrupted_starts} starts interrupted;")
-    print(f"{campaign.message_count} messages of text and {campaign.kafka_message_count} of Kafka clients", end=" ")
-    print(f"acknowledged and found, {size / 1e6:.0f} MB")
+    print(f"{campaign.message_count} messages acknowledged and found, {size / 1e6:.0f} MB")
     shutil.rmtree(data_dir)

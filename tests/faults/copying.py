@@ -12,10 +12,10 @@ from random import Random
 import confluent_kafka
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from tests.faults.campaign import AnomaliesFound, free_port
+from tests.faults.campaign import free_port
 from tests.faults.history import History, Partition
 from tests.faults.history_checker import check
-from tests.faults.kafka_load import Producer, Reader
+from tests.faults.kafka_load import Producer, Reader, connection
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
 from tests.integration.kafka.driver import Driver, until
@@ -35,14 +35,15 @@ class Copying:
         self._client = client
         self._rng = Random(seed)
         self._port = free_port(Random())
+        self._server = connection(f"127.0.0.1:{self._port}")
         self._broker = self._start_broker()
-        administrator = AdminClient({"bootstrap.servers": f"127.0.0.1:{self._port}"})
+        administrator = AdminClient(self._server)
         topics = [NewTopic("source", len(SOURCES)), NewTopic("copy", len(COPIES))]
         for future in administrator.create_topics(topics).values():
             future.result()
         self.history = History(copies=dict(zip(COPIES, SOURCES, strict=True)))
-        self._producer = Producer(self._port, self.history, "exact", "exact", self._rng, SOURCES)
-        self._reader = Reader(self._port, self.history, "reader", COPIES)
+        self._producer = Producer(self._server, self.history, "exact", "exact", self._rng, SOURCES)
+        self._reader = Reader(self._server, self.history, "reader", COPIES)
         self._copier = self._start_copier()
 
     def _start_broker(self) -> BrokerProcess:
@@ -68,7 +69,7 @@ class Copying:
         return sum(len(reading.polled) for reading in self._reader.readings.values())
 
     def run(self, kill_count: int) -> None:
-        """Kill the client and the broker in turns, each at work, then check everything. Raises: AnomaliesFound."""
+        """Kill the client and the broker in turns, each at work, then check everything. Raises: AssertionError."""
         try:
             for number in range(kill_count):
                 self._await_copies(self._rng.randrange(20, 300))
@@ -81,8 +82,7 @@ class Copying:
         finally:
             self._copier.kill()
         self._broker.stop()
-        if anomalies := check(self.history):
-            raise AnomaliesFound(anomalies)
+        assert [str(anomaly) for anomaly in check(self.history)] == []
 
     def _await_copies(self, more: int) -> None:
         wanted = self.copied_count + more
@@ -98,9 +98,9 @@ class Copying:
     def _settle(self) -> None:
         """Wait until all is copied, and read everything again up to a last message in each partition."""
         self._producer.close()
-        source = Reader(self._port, History(), "last", SOURCES)
+        source = Reader(self._server, History(), "last", SOURCES)
         ends = source.ends()
-        group = confluent_kafka.Consumer({"bootstrap.servers": f"127.0.0.1:{self._port}", "group.id": "copiers"})
+        group = confluent_kafka.Consumer(self._server | {"group.id": "copiers"})
         wanted = [TopicPartition(*partition) for partition in SOURCES]
 
         def has_copied() -> bool:
@@ -108,11 +108,11 @@ class Copying:
             return [one.offset for one in group.committed(wanted, _PATIENCE_S)] == list(ends.values())
 
         until(has_copied, _PATIENCE_S)
-        last = Producer(self._port, self.history, "exact", "last", self._rng)
+        last = Producer(self._server, self.history, "exact", "last", self._rng, COPIES)
         for partition in COPIES:
             last.send(partition)
         last.close()
-        copy = Reader(self._port, History(), "last", COPIES)
+        copy = Reader(self._server, History(), "last", COPIES)
         copy_ends = copy.ends()
 
         def has_read() -> bool:

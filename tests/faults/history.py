@@ -54,6 +54,8 @@ class Reading:
     """Whether it wanted only messages of committed transactions (isolation.level=read_committed)."""
     polled: list[tuple[int, Message]] = field(default_factory=list)
     """Offsets and messages, in the order in which they arrived."""
+    group: str | None = None
+    """The readings that have this name must together have every message of the partition."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +77,14 @@ class Resumption:
     offset: int
 
 
+@dataclass(frozen=True, slots=True)
+class Restore:
+    """The broker lost its newest data, and with it perhaps the latest commits of all groups."""
+
+
 @dataclass(slots=True)
 class History:
-    """Everything that clients did. Two threads may add to it; it is checked when they are done."""
+    """Everything that clients did. Several threads may add to it; it is checked when they are done."""
 
     sent: dict[Message, Partition] = field(default_factory=dict)
     acknowledged: dict[Message, int] = field(default_factory=dict)
@@ -86,13 +93,27 @@ class History:
     """Producers that retry without idempotence, so that their messages may be stored more than once."""
     transactions: dict[Message, str] = field(default_factory=dict)
     aborted: set[str] = field(default_factory=set)
-    """Messages of transactions that were certainly aborted."""
+    """Transactions that were certainly aborted."""
+    committed: set[str] = field(default_factory=set)
+    """Transactions whose commit was confirmed."""
+    doubtful: set[Message] = field(default_factory=set)
+    """Messages that a restore may have lost, whatever was said about them. A retry may store them at another offset."""
     copies: dict[Partition, Partition] = field(default_factory=dict)
     """Partitions to which a client copied another one in transactions: each message once and in order."""
     readings: list[Reading] = field(default_factory=list)
-    group_events: list[Commit | Resumption] = field(default_factory=list)
+    group_events: list[Commit | Resumption | Restore] = field(default_factory=list)
     """In the order in which the clients saw them."""
     log_starts: dict[Partition, int] = field(default_factory=dict)
     """The final start of each partition, if it is not 0."""
     logs: dict[Partition, list[tuple[int, Message]]] = field(default_factory=dict)
     """The final contents of each partition: offsets and messages."""
+
+    def confirmed(self) -> set[Message]:
+        """The messages that were acknowledged or committed so far."""
+        committed = {message for message, name in self.transactions.copy().items() if name in self.committed}
+        return committed.union(self.acknowledged.copy())
+
+    def roll_back(self, safe: set[Message]) -> None:
+        """Note that a restore keeps the `safe` messages, and may lose all others that were sent so far."""
+        self.doubtful |= self.sent.copy().keys() - safe
+        self.group_events.append(Restore())

@@ -2,18 +2,18 @@
 
 Everything is compared with the final contents of the partitions: the offsets that producers got, the messages that
 consumers read at any time, and the offsets from which groups continued. A message without an answer may be there or
-not.
+not, and so may one that a restore has put in doubt.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import pairwise
 
-from tests.faults.history import Commit, History, Message, Partition, Reading
+from tests.faults.history import Commit, History, Message, Partition, Reading, Restore
 
 
 class Kind(Enum):
@@ -34,9 +34,11 @@ class Kind(Enum):
     NOT_MONOTONIC = "not monotonic"
     """A consumer's offsets went back without a new assignment."""
     SKIPPED = "skipped"
-    """A consumer did not get a message between two that it got."""
+    """A consumer did not get a message between two that it got, or no member of a group got it."""
     ABORTED_READ = "aborted read"
     """A consumer of committed messages got one of an aborted transaction."""
+    TORN = "torn"
+    """Only some messages of a transaction are stored."""
     COMMIT_LOST = "commit lost"
     """A group continued before an offset whose commit was acknowledged."""
 
@@ -72,7 +74,9 @@ class _Checker:
         yield from self._of_acknowledgements()
         for partition, log in self._history.logs.items():
             yield from self._of_log(partition, log)
+        yield from self._of_transactions()
         yield from self._of_copies()
+        yield from self._of_coverage()
         for reading in self._history.readings:
             yield from self._of_reading(reading)
         yield from self._of_groups()
@@ -80,7 +84,7 @@ class _Checker:
     def _of_acknowledgements(self) -> Iterator[Anomaly]:
         for message, offset in self._history.acknowledged.items():
             partition = self._history.sent[message]
-            if offset < self._history.log_starts.get(partition, 0):
+            if offset < self._history.log_starts.get(partition, 0) or message in self._history.doubtful:
                 continue
             places = self._places.get(message)
             if places is None:
@@ -103,6 +107,17 @@ class _Checker:
                 latest[message.producer] = message.number
             seen.add(message)
 
+    def _of_transactions(self) -> Iterator[Anomaly]:
+        messages_of = defaultdict(list)
+        for message, transaction in self._history.transactions.items():
+            messages_of[transaction].append(message)
+        for transaction, messages in messages_of.items():
+            missing = [message for message in messages if message not in self._places]
+            if 0 < len(missing) < len(messages):
+                yield Anomaly(Kind.TORN, f"{transaction} is stored without {missing}")
+            elif transaction in self._history.committed and not self._history.doubtful.issuperset(missing):
+                yield Anomaly(Kind.LOST, f"{transaction} was committed")
+
     def _of_copies(self) -> Iterator[Anomaly]:
         for copy, source in self._history.copies.items():
             copied = {message for _, message in self._history.logs[copy]}
@@ -114,19 +129,45 @@ class _Checker:
         log = self._history.logs.get(reading.partition, [])
         ranks = self._ranks.get(reading.partition, {})
         log_start = self._history.log_starts.get(reading.partition, 0)
-        for offset, message in reading.polled:
+        polled = self._surviving(reading)
+        for offset, message in polled:
             transaction = self._history.transactions.get(message)
             if reading.committed_only and transaction in self._history.aborted:
                 yield Anomaly(Kind.ABORTED_READ, f"{reading.consumer} was shown {message} of {transaction}")
-            if offset < log_start or (offset in ranks and log[ranks[offset]][1] == message):
+            if offset < log_start or self._is_at(message, reading.partition, offset):
                 continue
             words = f"{reading.consumer} was shown {message} at {offset} of {reading.partition}"
             yield Anomaly(Kind.OFFSET_CHANGED if message in self._places else Kind.VANISHED, words)
-        for (first, _), (then, _) in pairwise(reading.polled):
+        for (first, _), (then, _) in pairwise(polled):
             if then <= first:
                 yield Anomaly(Kind.NOT_MONOTONIC, f"{reading.consumer} got {then} behind {first}")
             elif first in ranks and then in ranks:
                 yield from self._skipped(reading, log[ranks[first] + 1 : ranks[then]])
+
+    def _is_at(self, message: Message, partition: Partition, offset: int) -> bool:
+        return (partition, offset) in self._places.get(message, ())
+
+    def _surviving(self, reading: Reading) -> list[tuple[int, Message]]:
+        """What a consumer polled, without what a restore took back. It may go back over doubtful messages only."""
+        doubtful = self._history.doubtful
+        kept: list[tuple[int, Message]] = []
+        for offset, message in reading.polled:
+            while kept and kept[-1][0] >= offset and kept[-1][1] in doubtful:
+                kept.pop()
+            if message not in doubtful or self._is_at(message, reading.partition, offset):
+                kept.append((offset, message))
+        return kept
+
+    def _of_coverage(self) -> Iterator[Anomaly]:
+        polled: dict[tuple[str, Partition], set[tuple[int, Message]]] = defaultdict(set)
+        for reading in self._history.readings:
+            if reading.group is not None:
+                polled[reading.group, reading.partition].update(reading.polled)
+        for (group, partition), got in polled.items():
+            if missed := [entry[0] for entry in self._history.logs[partition] if entry not in got]:
+                yield Anomaly(
+                    Kind.SKIPPED, f"{group} never got {len(missed)} messages of {partition}, from {missed[0]}"
+                )
 
     def _skipped(self, reading: Reading, between: list[tuple[int, Message]]) -> Iterator[Anomaly]:
         for offset, message in between:
@@ -136,11 +177,17 @@ class _Checker:
     def _of_groups(self) -> Iterator[Anomaly]:
         acknowledged: dict[tuple[str, Partition], int] = {}
         largest: dict[tuple[str, Partition], int] = defaultdict(int)
-        for event in self._history.group_events:
+        sent_before_restore: set[Commit] = set()
+        for index, event in enumerate(self._history.group_events):
+            if isinstance(event, Restore):
+                acknowledged.clear()
+                sent = [one for one in self._history.group_events[:index] if isinstance(one, Commit)]
+                sent_before_restore = {replace(commit, acknowledged=True) for commit in sent}
+                continue
             key = (event.group, event.partition)
             if isinstance(event, Commit):
                 largest[key] = max(largest[key], event.offset)
-                if event.acknowledged:
+                if event.acknowledged and event not in sent_before_restore:
                     acknowledged[key] = event.offset
             elif event.offset < acknowledged.get(key, 0):
                 yield Anomaly(Kind.COMMIT_LOST, f"{key} went on at {event.offset}, committed was {acknowledged[key]}")

@@ -112,6 +112,20 @@ def copy_twice(history: History) -> None:
     history.logs[COPY].append((10, OPEN))
 
 
+def tear(history: History) -> None:
+    history.transactions |= {OPEN: "tx-2", Message("a", 4): "tx-2"}
+
+
+def lose_a_transaction(history: History) -> None:
+    history.transactions[Message("a", 4)] = "tx-2"
+    history.committed.add("tx-2")
+
+
+def leave_a_gap_between_members(history: History) -> None:
+    log = history.logs[P]
+    history.readings = [Reading("one", P, False, log[:2], "g"), Reading("two", P, False, log[3:], "g")]
+
+
 @pytest.mark.parametrize(
     ("spoil", "kind"),
     [
@@ -131,6 +145,9 @@ def copy_twice(history: History) -> None:
         (go_on_too_far, Kind.SKIPPED),
         (copy_not, Kind.LOST),
         (copy_twice, Kind.DUPLICATED),
+        (tear, Kind.TORN),
+        (lose_a_transaction, Kind.LOST),
+        (leave_a_gap_between_members, Kind.SKIPPED),
     ],
 )
 def test_an_anomaly_is_found(spoil: Callable[[History], None], kind: Kind) -> None:
@@ -157,6 +174,34 @@ def test_what_retention_deleted_is_not_lost() -> None:
     history.logs[P] = history.logs[P][2:]
     history.log_starts[P] = 2
     assert check(history) == []
+
+
+@pytest.mark.parametrize(
+    ("afterwards", "kinds"),
+    [
+        ([(1, C), (2, OPEN), (3, TWICE)], set()),
+        ([(3, TWICE)], {Kind.SKIPPED}),
+        ([(0, A), (1, C), (2, OPEN), (3, TWICE)], {Kind.NOT_MONOTONIC}),
+    ],
+)
+def test_after_a_restore_a_reader_continues_where_the_logs_diverge(afterwards: list, kinds: set[Kind]) -> None:
+    """B and a commit are lost by design, and C is stored again at another offset. None of that is an anomaly."""
+    history = History(sent=dict.fromkeys([A, B, C], P), acknowledged={A: 0, B: 1})
+    history.group_events += [Commit("g", P, 3, acknowledged=False), Commit("g", P, 3, acknowledged=True)]
+    history.roll_back(safe={A})
+    history.group_events += [Commit("g", P, 3, acknowledged=True), Resumption("g", P, 0)]
+    history.sent |= dict.fromkeys([OPEN, TWICE], P)
+    history.logs[P] = [(0, A), (1, C), (2, OPEN), (3, TWICE)]
+    history.readings.append(Reading("r", P, polled=[(0, A), (1, B), (2, C), *afterwards]))
+    assert {anomaly.kind for anomaly in check(history)} == kinds
+
+
+def test_a_restore_excuses_no_other_loss() -> None:
+    """Neither of a message before the restored point, nor of one that was sent after the restore."""
+    history = History(sent={A: P}, acknowledged={A: 0}, logs={P: []})
+    history.roll_back(history.confirmed())
+    history.sent[B], history.acknowledged[B] = P, 1
+    assert [anomaly.kind for anomaly in check(history)] == [Kind.LOST, Kind.LOST]
 
 
 def test_a_payload_says_which_message_it_is() -> None:

@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 from tests.faults.campaign import play
 from tests.faults.loop_disk import LoopDisk, why_not
+from tests.faults.together import campaign
+from tests.faults.together.deployment import SingleBroker
+from tests.faults.together.workloads.logs import Logs
 from tests.integration.broker import BrokerProcess, logmq, run, serve_command
 from tests.integration.stored import frames_of, log_bytes
 
@@ -51,8 +54,25 @@ def test_power_cuts_on_a_real_file_system_lose_nothing(disk: LoopDisk) -> None:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", range(4))
 def test_hundreds_of_power_cuts_on_a_real_file_system(disk: LoopDisk, seed: int) -> None:
-    """Two hundred cuts on each file system, with Kafka clients that live through them as well."""
-    play(disk.path / "data", seed, 50, PowerCut(disk), kafka=True)
+    """Two hundred cuts on each file system."""
+    play(disk.path / "data", seed, 50, PowerCut(disk))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_power_cuts_lose_nothing_for_clients_that_outlive_them(disk: LoopDisk, tmp_path: Path) -> None:
+    """Producers and readers of every protocol live through ten cuts."""
+    deployment = SingleBroker(tmp_path, disk=disk.path)
+
+    def cut_power(*_: object) -> None:
+        (node,) = deployment.nodes
+        process, node.process = node.process, None
+        PowerCut(disk).strike(process)
+        deployment.start(node)
+        for path in deployment.data_dir.glob("*.torn"):  # see `Ending.leaves_doubt`
+            path.unlink()
+
+    campaign.play(deployment, 1, [cut_power] * 10, [Logs])
 
 
 def test_a_cut_takes_what_was_not_synced(disk: LoopDisk) -> None:

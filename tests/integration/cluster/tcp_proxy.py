@@ -1,15 +1,25 @@
-"""A TCP proxy in front of a service: what it passes on can be cut or held, as networks do."""
+"""A TCP proxy in front of a service: what it passes on can be cut, held or lost, as networks do."""
 
 from __future__ import annotations
 
-import select
+import selectors
 import socket
 import threading
 from contextlib import suppress
+from enum import Enum
+from random import Random
 from types import TracebackType
 from typing import Self
 
 _CHUNK = 1 << 16
+_LOSS_PROBABILITY = 0.05
+
+
+class Direction(Enum):
+    """Whose bytes: the index of their socket in a pair."""
+
+    REQUESTS = 0
+    ANSWERS = 1
 
 
 class TcpProxy:
@@ -23,6 +33,9 @@ class TcpProxy:
         self._open = threading.Event()
         self._open.set()
         self._is_cut = self._over = False
+        self._losing: tuple[Direction, Random] | None = None
+        self._counting = threading.Lock()
+        self.losses_left = 0
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self._thread = threading.Thread(target=self._accept, daemon=True)
 
@@ -34,7 +47,13 @@ class TcpProxy:
         """End all connections and refuse new ones."""
         self._is_cut = True
         for pair in list(self._pairs):
-            self._end(pair)
+            for one in pair:
+                with suppress(OSError):
+                    one.shutdown(socket.SHUT_RDWR)
+
+    def lose(self, direction: Direction, count: int, random: Random) -> None:
+        """Drop so many of the next requests or answers, picked at random, and end the connection of each."""
+        self._losing, self.losses_left = (direction, random), count
 
     def mend(self) -> None:
         """Pass on again, also what was held."""
@@ -43,35 +62,43 @@ class TcpProxy:
 
     def _accept(self) -> None:
         while not self._over:
-            try:
-                client, _ = self._listener.accept()
-                if self._is_cut:
-                    client.close()
-                    continue
-                pair = (client, socket.create_connection(self._target, 5))
-            except OSError:
-                continue
-            self._pairs.add(pair)
-            threading.Thread(target=self._pass_on, args=(pair,), daemon=True).start()
+            with suppress(OSError):
+                threading.Thread(target=self._serve, args=(self._listener.accept()[0],), daemon=True).start()
+
+    def _serve(self, client: socket.socket) -> None:
+        with client, suppress(OSError):
+            if self._is_cut:
+                return
+            with socket.create_connection(self._target, 5) as server:
+                pair = (client, server)
+                self._pairs.add(pair)
+                try:
+                    self._pass_on(pair)
+                finally:
+                    self._pairs.discard(pair)
 
     def _pass_on(self, pair: tuple[socket.socket, socket.socket]) -> None:
-        other = {pair[0]: pair[1], pair[1]: pair[0]}
-        with suppress(OSError, ValueError, EOFError):  # closed, by either side or by a cut
-            while True:
-                for one in select.select(pair, (), (), 1)[0]:
-                    data = one.recv(_CHUNK)
-                    if not data:
-                        raise EOFError
+        """Until either side closes, the proxy is cut, or something is lost."""
+        with selectors.DefaultSelector() as selector:
+            for direction in Direction:
+                pair[direction.value].settimeout(None)
+                pair[direction.value].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                selector.register(pair[direction.value], selectors.EVENT_READ, direction)
+            while not self._is_cut:
+                for key, _ in selector.select():
+                    data = pair[key.data.value].recv(_CHUNK)
+                    if not data or self._loses(key.data):
+                        return
                     self._open.wait()
-                    other[one].sendall(data)
-        self._end(pair)
+                    pair[1 - key.data.value].sendall(data)
 
-    def _end(self, pair: tuple[socket.socket, socket.socket]) -> None:
-        self._pairs.discard(pair)
-        for one in pair:
-            with suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
-            one.close()
+    def _loses(self, direction: Direction) -> bool:
+        with self._counting:
+            if not self.losses_left or direction is not self._losing[0]:
+                return False
+            is_lost = self._losing[1].random() < _LOSS_PROBABILITY
+            self.losses_left -= is_lost
+            return is_lost
 
     def __enter__(self) -> Self:
         self._thread.start()

@@ -1,0 +1,39 @@
+"""Everything at once, with clients that outlive every fault: see `together/campaign.py`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from tests.faults.small_disk import needs_mount
+from tests.faults.together import faults
+from tests.faults.together.campaign import play
+from tests.faults.together.deployment import BrokerOnSmallDisk, Cluster, SingleBroker
+from tests.integration.cluster.processes import Etcd
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def test_a_single_broker_under_each_kind_of_fault(tmp_path: Path) -> None:
+    """No client is told anything that contradicts what is stored, and all of them carry on after each fault."""
+    play(SingleBroker(tmp_path), 1, faults.IN_THE_SHORT_RUN)
+
+
+@pytest.mark.long
+def test_a_single_broker_under_many_faults(tmp_path: Path) -> None:
+    """The same with every fault three times, so that faults meet what others have left behind."""
+    play(SingleBroker(tmp_path), 2, faults.ON_A_SINGLE_BROKER * 3)
+
+
+@pytest.mark.long
+@needs_mount
+def test_a_single_broker_on_a_disk_that_fills_up(tmp_path: Path) -> None:
+    """The same with kills, stops and a full disk."""
+    play(BrokerOnSmallDisk(tmp_path), 3, faults.ON_A_SMALL_DISK * 3)
+
+
+@pytest.mark.long
+def test_a_cluster_under_each_fault(tmp_path: Path) -> None:
+    """The same on three brokers, whose leaders move."""
+    with Etcd(tmp_path / "etcd") as etcd:
+        play(Cluster(tmp_path, etcd.address), 4, faults.ON_A_CLUSTER)

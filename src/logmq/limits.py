@@ -24,6 +24,14 @@ TIME_MAX_MS = 253_402_300_799_999
 PRODUCER_ID_BLOCK_SIZE = 1000
 """Producer ids reserved by one transaction of Meta. Unused ones are lost when the broker stops; there are 2^63."""
 
+LOG_IDS_PER_MS = 1000
+"""A single broker's log ids are at least the time multiplied by this, so that none is reused after a restore. They stay
+below 2^53, which is exact in JavaScript."""
+
+EPOCH_ENDS_MAX = 16
+"""The epochs whose ends a partition remembers, of those in which it grew. A client that has been away for more restarts
+than this may not notice a loss of data before them."""
+
 GROUP_NAME_SIZE_MAX = 249
 """Characters of a group's name, which is kept in memory for as long as the group's offsets are."""
 

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.errors import DiskFull, RetriableError, TopicExists, Unavailable, UnknownTopic, UnreadableDirectory
+from logmq.limits import LOG_IDS_PER_MS
 from logmq.model import INTERNAL_TOPICS, Format, SettingValue, TopicMetadata
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.database import Database
@@ -231,9 +232,27 @@ class SqliteMeta:
                 raise NameCollides(name, other)
 
     def _insert_logs(self, name: str, partitions: range) -> None:
+        log_ids = self._take_log_ids(len(partitions))
         self._database.executemany(
-            "INSERT INTO logs (topic, partition) VALUES (?, ?)", [(name, index) for index in partitions]
+            "INSERT INTO logs (id, topic, partition) VALUES (?, ?, ?)",
+            [(log_id, name, index) for log_id, index in zip(log_ids, partitions, strict=True)],
         )
+
+    def _take_log_ids(self, count: int) -> tuple[int, ...]:
+        """Ids that were never used, not even by a newer copy of this database: they keep up with the clock."""
+        first = self._raise_last_log_id(self._clock.now_ms() * LOG_IDS_PER_MS) + 1
+        self._raise_last_log_id(first + count - 1)
+        return tuple(range(first, first + count))
+
+    def _raise_last_log_id(self, at_least: int) -> int:
+        """Raise the last log id that counts as given out, and return it."""
+        # The table in which SQLite keeps the last AUTOINCREMENT has no row before the first one is given out.
+        (last,) = self._database.execute("SELECT max(seq) FROM sqlite_sequence WHERE name = 'logs'").fetchone()
+        if last is None and at_least:
+            self._database.execute("INSERT INTO sqlite_sequence (name, seq) VALUES ('logs', ?)", (at_least,))
+        elif last is not None and last < at_least:
+            self._database.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'logs'", (at_least,))
+        return max(last or 0, at_least)
 
     async def import_topic(self, topic: TopicMetadata) -> TopicMetadata:
         """See `Meta.import_topic`."""
@@ -265,16 +284,7 @@ class SqliteMeta:
 
         For a directory whose journal or checkpoint knows newer logs than this database, as after a restored backup.
         """
-
-        def raise_ids() -> None:
-            # The table in which SQLite keeps the last AUTOINCREMENT has no row before the first one is given out.
-            (last,) = self._database.execute("SELECT max(seq) FROM sqlite_sequence WHERE name = 'logs'").fetchone()
-            if last is None and beyond:
-                self._database.execute("INSERT INTO sqlite_sequence (name, seq) VALUES ('logs', ?)", (beyond,))
-            elif last is not None and last < beyond:
-                self._database.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'logs'", (beyond,))
-
-        await self._run(raise_ids)
+        await self._run(lambda: self._raise_last_log_id(beyond))
 
     async def add_partitions(self, name: str, partition_count: int) -> TopicMetadata:
         """See `Meta.add_partitions`."""
@@ -303,10 +313,7 @@ class SqliteMeta:
             topic = self._topic(name)
             if topic.format is Format.BATCH or topic.new_log_ids:
                 return topic
-            (last,) = self._database.execute("SELECT seq FROM sqlite_sequence WHERE name = 'logs'").fetchone()
-            new_ids = tuple(range(last + 1, last + 1 + topic.partition_count))
-            self._database.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'logs'", (new_ids[-1],))
-            return self._store_facts(replace(topic, new_log_ids=new_ids))
+            return self._store_facts(replace(topic, new_log_ids=self._take_log_ids(topic.partition_count)))
 
         return await self._run(begin, grows=True)
 

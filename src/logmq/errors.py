@@ -540,10 +540,13 @@ class OutOfOrderSequence(ProducerError):
 
 
 class ProducerFenced(ProducerError):
-    """A newer instance of the producer has taken over."""
+    """A newer instance of the producer has taken over; or, if `current_epoch` is -1, the broker has lost data."""
 
     def __init__(self, producer_id: int, epoch: int, current_epoch: int) -> None:
-        super().__init__(f"producer {producer_id} was fenced: its epoch {epoch} has been replaced by {current_epoch}")
+        reason = f"its epoch {epoch} has been replaced by {current_epoch}"
+        if current_epoch < 0:
+            reason = "the broker may have lost its last writes, as in a restore"
+        super().__init__(f"producer {producer_id} was fenced: {reason}")
         self.producer_id = producer_id
         self.epoch = epoch
         self.current_epoch = current_epoch

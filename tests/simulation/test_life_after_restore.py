@@ -47,9 +47,9 @@ Files = dict[str, bytes]
 
 
 @asynccontextmanager
-async def started(path: Path, clock: StillClock | None = None) -> AsyncIterator[AdminSession]:
+async def started(path: Path, clock: StillClock | None = None, **settings: object) -> AsyncIterator[AdminSession]:
     """A broker with the topic `orders`, started as `logmq serve` starts it. G8 needs the default, `sync=always`."""
-    config, clock = Config(data_dir=path), clock or StillClock()
+    config, clock = Config(data_dir=path, **settings), clock or StillClock()
     async with AsyncExitStack() as stack:
         directory = Directory(path)
         stack.callback(directory.close)

@@ -68,6 +68,8 @@ class BrokerCore:
         """Statistics and health of this broker's own store."""
         self.led: RecordStore = store
         """The records of partitions that this broker leads; for any other the result is NotLeader."""
+        self.epochs = store.epochs
+        """The current epoch, and where the earlier ones ended."""
         self.topics = topics
         """Their names and settings. To drop one with its committed offsets, call `drop_topic`."""
         self._clock = clock

@@ -32,7 +32,7 @@ class Boundaries(Struct, frozen=True):
 class Codec(Protocol):
     """Pure functions on the bytes of one format. `data` always begins with a whole frame or batch."""
 
-    def place(self, data: Octets, starts: Sequence[int], first_offset: int) -> Octets:
+    def place(self, data: Octets, starts: Sequence[int], first_offset: int, leader_epoch: int = 0) -> Octets:
         """The bytes to store if the first record has the offset `first_offset`."""
         ...
 
@@ -62,7 +62,7 @@ class Codec(Protocol):
 class PlainCodec:
     """Frames, whose offsets are their positions."""
 
-    def place(self, data: Octets, starts: Sequence[int], first_offset: int) -> Octets:
+    def place(self, data: Octets, starts: Sequence[int], first_offset: int, leader_epoch: int = 0) -> Octets:
         """The same bytes: a frame does not contain its offset."""
         return data
 
@@ -90,9 +90,9 @@ class PlainCodec:
 class BatchCodec:
     """Kafka record batches, which contain their offsets."""
 
-    def place(self, data: Octets, starts: Sequence[int], first_offset: int) -> Octets:
-        """Give the batches their offsets."""
-        return batches.place(data, starts, first_offset)
+    def place(self, data: Octets, starts: Sequence[int], first_offset: int, leader_epoch: int = 0) -> Octets:
+        """Give the batches their offsets and their leader epoch."""
+        return batches.place(data, starts, first_offset, leader_epoch)
 
     def walk(self, data: bytes, spacing: int = 0) -> Boundaries:
         """Find all whole batches."""

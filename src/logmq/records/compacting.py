@@ -103,10 +103,13 @@ def emptied(header: BatchHeader) -> bytes:
 
 
 def gap(first_offset: int, next_offset: int) -> list[bytes]:
-    """Batches without records and without a producer, which cover these offsets: one, if it can have so many."""
+    """Batches without records and without a producer, which cover these offsets: one, if it can have so many.
+
+    They have no leader epoch either, as a wrong one would send consumers back after a restart.
+    """
     return [
         with_body(
-            BatchHeader(first, 0, 0, MAGIC, 0, 0, min(next_offset - first, _OFFSETS_MAX) - 1, -1, -1, -1, -1, -1, 0),
+            BatchHeader(first, 0, -1, MAGIC, 0, 0, min(next_offset - first, _OFFSETS_MAX) - 1, -1, -1, -1, -1, -1, 0),
             b"",
         )
         for first in range(first_offset, next_offset, _OFFSETS_MAX)

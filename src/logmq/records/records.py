@@ -340,6 +340,7 @@ def batch_of(
     max_timestamp_ms: int,
     attributes: int = 0,
     producer: tuple[int, int, int] = (NO_PRODUCER, -1, -1),
+    leader_epoch: int = 0,
 ) -> bytes:
     """A batch around encoded records. `producer` is the id, epoch and base sequence of its producer."""
     rest = _AFTER_CRC.pack(
@@ -347,7 +348,7 @@ def batch_of(
     )
     length = HEADER_SIZE - LENGTH_SIZE + len(body)
     crc = crc32c(body, crc32c(rest))
-    return b"".join((_BEFORE_CRC.pack(base_offset, length, 0, MAGIC), _CRC.pack(crc), rest, body))
+    return b"".join((_BEFORE_CRC.pack(base_offset, length, leader_epoch, MAGIC), _CRC.pack(crc), rest, body))
 
 
 def _nullable(field: bytes | None) -> bytes:

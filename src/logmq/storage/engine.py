@@ -22,6 +22,7 @@ from logmq.metrics import StorageMetrics
 from logmq.model import Bounds, Format, Octets, SettingValue, TopicMetadata, TopicPartition, TopicSettings
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
+from logmq.storage.epochs import Epochs
 from logmq.storage.overview import Overview
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 
@@ -365,6 +366,9 @@ class Inspectable(Protocol):
 class LogStore(RecordStore, Inspectable, Protocol):
     """An engine: the records and what keeps them."""
 
+    epochs: Epochs
+    """The current epoch, and where the earlier ones ended."""
+
     async def skip_to(self, partition: TopicPartition, offset: int) -> None:
         """Let the log continue at `offset`: between the high watermark and there it has no records and never will.
 
@@ -446,7 +450,7 @@ class LogStore(RecordStore, Inspectable, Protocol):
 
 
 ENTRY_KINDS = ("acl", "group", "queue", "quota", "secret", "token", "user")
-"""The kinds of entries in `Meta`; copying a store copies all of them."""
+"""The kinds of entries in `Meta` that are copied with a store as they are. The only other one is in epochs.py."""
 
 
 class Meta(Protocol):

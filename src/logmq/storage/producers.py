@@ -6,6 +6,7 @@ few, the reply has the offsets from the first time. Sequences have 31 bits and w
 A producer that the log does not know begins with sequence 0, unless it was forgotten, or its topic was created again.
 But a higher sequence can also have overtaken a first batch that was refused, as during a change of leaders; storing it
 would lose the earlier records. So such a batch is accepted only when the client retries it: retries come in order.
+The same goes for the first batch of a known producer after a restore, if the batches before it were lost.
 
 The markers that end transactions have no sequence. They are remembered among the batches, so that a producer whose
 transactions are all ended from elsewhere is fenced and not forgotten. One that arrives twice, or late, must not end the
@@ -82,12 +83,14 @@ class Before(NamedTuple):
 class Producers:
     """The producers of one log, by id, and their transactions. Belongs to the committing thread."""
 
-    __slots__ = ("_by_id", "_unknown", "transactions")
+    __slots__ = ("_by_id", "_unknown", "lost_from", "transactions")
 
     def __init__(self) -> None:
         self._by_id: dict[int, ProducerState] = {}
         self._unknown: dict[int, deque[ProducerBatch]] = {}
         """The batches that unknown producers were asked to repeat. After a restart they are asked once more."""
+        self.lost_from = -1
+        """The offset from which the log may once have had other records, as before a restore."""
         self.transactions: LogTransactions | None = None
         """None as long as the log has none."""
 
@@ -169,16 +172,21 @@ class Producers:
 
     def _check_sequence(self, batch: ProducerBatch, producer: ProducerState) -> Appended | LogMQError | None:
         if batch.epoch > producer.epoch:
-            return None if batch.base_sequence == 0 else OutOfOrderSequence(batch.producer_id, batch.base_sequence, 0)
+            return None if batch.base_sequence == 0 else self._check_gap(batch, producer, 0)
         for known in producer.batches:
             if (known.base_sequence, known.last_sequence) == (batch.base_sequence, _last_sequence(batch)):
                 return known.appended
         if not producer.batches or producer.batches[-1].last_sequence == _ANY:
             return self._check_first(batch)
         expected = (producer.batches[-1].last_sequence + 1) & _SEQUENCE_MASK
-        if batch.base_sequence != expected:
-            return OutOfOrderSequence(batch.producer_id, batch.base_sequence, expected)
-        return None
+        return None if batch.base_sequence == expected else self._check_gap(batch, producer, expected)
+
+    def _check_gap(self, batch: ProducerBatch, producer: ProducerState, expected: int) -> LogMQError | None:
+        """Refuse a batch with an unexpected sequence, unless the log may have lost the batches before it."""
+        is_ahead = (batch.base_sequence - expected) & _SEQUENCE_MASK <= _SEQUENCE_MASK // 2
+        if is_ahead and producer.batches and producer.batches[-1].appended.next_offset <= self.lost_from:
+            return self._check_first(batch)
+        return OutOfOrderSequence(batch.producer_id, batch.base_sequence, expected)
 
     def _check_first(self, batch: ProducerBatch) -> Throttled | None:
         """As `_check_sequence`, for a producer of which no sequence is known."""

@@ -111,3 +111,16 @@ def test_a_producer_that_is_forgotten_again_is_asked_to_repeat_again() -> None:
     producers.add(batch, at(0))
     producers.expire(1)
     assert isinstance(producers.check(batch), Throttled)
+
+
+def test_one_gap_is_accepted_after_the_log_has_lost_batches() -> None:
+    """The batch must come twice, as it may have overtaken a refused one. Afterwards the sequence is strict again."""
+    first, later, too_far = (ProducerBatch(PRODUCER, 0, sequence, 1) for sequence in (0, 15, 20))
+    producers = after(first)
+    assert isinstance(producers.check(later), OutOfOrderSequence)
+    producers.lost_from = 1
+    assert producers.check(first) == at(0)
+    assert isinstance(producers.check(later), Throttled)
+    assert producers.check(later) is None
+    producers.add(later, at(1))
+    assert isinstance(producers.check(too_far), OutOfOrderSequence)

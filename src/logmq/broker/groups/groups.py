@@ -19,7 +19,7 @@ from logmq.broker.tables.routing import Router
 from logmq.broker.topics import Topics
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.errors import NotCoordinator
+from logmq.errors import DiskFull, NotCoordinator
 from logmq.limits import GROUP_PARTITION_COUNT
 from logmq.model import OFFSETS_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore
@@ -97,6 +97,9 @@ class Groups:
         # After the table is read: then every topic in it is known, whichever broker created the topic.
         await self._topics.refresh()
         await offsets.retain([topic.name for topic in self._topics])
+        if self._store.epochs.follows_loss:
+            with suppress(DiskFull):
+                await offsets.lower_to_ends()
         return OffsetsPartition(offsets, self._coordinate)
 
     def _coordinate(self, offsets: CommittedOffsets) -> GroupCoordinator:

@@ -7,6 +7,9 @@ Each commit is a record in the topic `__consumer_offsets`, a line of JSON:
     {"group": "billing", "deleted": true}                                          deletes the group
     {"group": "billing", "membership": {...}}       its members, see membership.py; null when the last one has left
 
+A membership has "since", the epoch of the last loss of data before it was stored, if there was one. After another loss
+it is ignored: its members would commit offsets of records that are gone.
+
 A record also has the "metadata" and the "leader_epoch" that the client sent, if any. The last record for a group and
 partition counts. One with a "producer_id" belongs to that producer's transaction and does not count yet. When the
 transaction ends, it is deleted (its offset is null); if it commits, the same record without the producer follows.
@@ -73,6 +76,7 @@ class CommittedOffsets(Table[OffsetsRow]):
         self._size = 0
         """The size of all metadata and memberships in bytes."""
         self._pending = PendingOffsets()
+        self._since = store.epochs.loss.epoch
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
@@ -190,7 +194,7 @@ class CommittedOffsets(Table[OffsetsRow]):
     async def store_membership(self, group: str, membership: Mapping[str, Any] | None) -> None:
         """Store the members of a group, None if it has none. Durability and errors: as for `commit`."""
         if membership is not None:
-            await self.write([StoredMembers(group, await _encode_membership(group, membership))])
+            await self.write([StoredMembers(group, await _encode_membership(group, membership, self._since))])
         elif group in self._memberships:
             await self.write([StoredMembers(group, None)])
 
@@ -208,6 +212,22 @@ class CommittedOffsets(Table[OffsetsRow]):
         for topic in known - set(topics):
             await self.forget_topic(topic)
 
+    async def lower_to_ends(self) -> None:
+        """Move offsets that are beyond the end of their log back to it, since new records will get those offsets.
+
+        A single broker calls this after a loss of data. They are moved even if that cannot be stored.
+        Durability and errors: as for `commit`.
+        """
+        moved = [
+            OffsetEntry(group, partition, StoredOffset(end, committed.committed_ms, committed.metadata))
+            for group, offsets in self._groups.items()
+            for partition, committed in offsets.items()
+            if self.store.leads(partition) and committed.offset > (end := self.store.bounds(partition).high_watermark)
+        ]
+        for entry in moved:
+            self._set(entry)
+        await self.write(moved)
+
     # -- as a table --------------------------------------------------------------------------------------------------
 
     def encode(self, row: OffsetsRow) -> bytes:
@@ -223,7 +243,8 @@ class CommittedOffsets(Table[OffsetsRow]):
         """The opposite of `encode`."""
         fields = json.loads(data)
         if "membership" in fields:
-            return StoredMembers(fields["group"], None if fields["membership"] is None else data)
+            is_valid = fields["membership"] is not None and fields.get("since", 0) == self._since
+            return StoredMembers(fields["group"], data if is_valid else None)
         return Decision(fields["producer_id"], fields["decision"]) if "decision" in fields else _decode(fields)
 
     def key(self, row: OffsetsRow) -> str | int:
@@ -306,11 +327,12 @@ def _encode(entry: OffsetEntry) -> bytes:
     return f'{key}{committed.offset},"committed_ms":{committed.committed_ms}{metadata}{epoch}{decision}}}'.encode()
 
 
-async def _encode_membership(group: str, membership: Mapping[str, Any]) -> bytes:
+async def _encode_membership(group: str, membership: Mapping[str, Any], since: int) -> bytes:
     """The record as JSON, made member by member: a group may have 10,000."""
     members = [_json(member) async for member in in_turns(membership["members"])]
     facts = _json({name: value for name, value in membership.items() if name != "members"})
-    return f'{{"group":{quoted(group)},"membership":{facts[:-1]},"members":[{",".join(members)}]}}}}'.encode()
+    head = f'"group":{quoted(group)}' + (f',"since":{since}' if since else "")
+    return f'{{{head},"membership":{facts[:-1]},"members":[{",".join(members)}]}}}}'.encode()
 
 
 _json = json.JSONEncoder(separators=(",", ":")).encode

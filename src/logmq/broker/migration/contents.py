@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from logmq.checksum import crc32c
 from logmq.errors import Damaged
-from logmq.model import Format, TopicPartition
+from logmq.model import Format, Octets, TopicPartition
 from logmq.records import batches
+from logmq.records.codec import CODECS
 from logmq.storage.compaction.start import from_start
 from logmq.storage.engine import ActiveProducer, Appended, Chunk, LogStore, ProducerBatch, Role
 from logmq.storage.producers import BATCHES_REMEMBERED
@@ -72,12 +73,18 @@ async def stretches(
             see(piece)
             follows = last is not None and last.crc is not None and last.next_offset == piece.first_offset
             before = last.crc or 0 if last is not None and follows else 0
-            new = Stretch(piece.first_offset, piece.next_offset, crc32c(piece.data, before))
+            new = Stretch(piece.first_offset, piece.next_offset, crc32c(_without_epochs(piece), before))
         if last is not None and follows:
             found[-1] = Stretch(last.first_offset, new.next_offset, new.crc)
         else:
             found.append(new)
     return found
+
+
+def _without_epochs(chunk: Chunk) -> Octets:
+    """A chunk's bytes without the leader epochs of its batches, which each store sets by itself."""
+    codec = CODECS[chunk.format or Format.PLAIN]
+    return codec.place(chunk.data, codec.walk(chunk.data, READ_SIZE).starts, chunk.first_offset)
 
 
 _Batch = tuple[ProducerBatch, int]

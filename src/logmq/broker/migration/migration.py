@@ -21,6 +21,7 @@ from logmq.model import Format, SettingValue, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import ENTRY_KINDS, Append, Chunk, LogStore, Meta, specs_of
+from logmq.storage.epochs import CURRENT, ENTRY_KIND, HISTORY
 
 _MARK_PARTITION = TopicPartition(MARK, 0)
 _MARK_SIZE_MAX = 1024
@@ -200,7 +201,7 @@ class Migration:
 
     async def finish(self) -> None:
         """Make the target ready for brokers: restore retention and compaction, reserve the producer ids that the source
-        has used, copy users and access rules, and remove the mark."""
+        has used, copy users, access rules and the epoch, and remove the mark."""
         for topic in await self._source.topics():
             if _loses(topic):
                 await self._alter(topic.name, topic.overrides)
@@ -209,6 +210,8 @@ class Migration:
             entries = list((await self._source.meta.entries(kind)).items())
             for number in range(0, len(entries), _ENTRIES_AT_ONCE):
                 await self._target.meta.change_entries(kind, dict(entries[number : number + _ENTRIES_AT_ONCE]))
+        epoch = (await self._source.meta.entries(ENTRY_KIND)).get(CURRENT)  # Kafka clients ignore an earlier one
+        await self._target.meta.change_entries(ENTRY_KIND, {CURRENT: epoch, HISTORY: None})
         await self._target.meta.begin_drop(MARK)
         await self._target.store.drop([_MARK_PARTITION])
         await self._target.meta.finish_drop(MARK)

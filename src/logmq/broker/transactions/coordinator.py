@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from logmq.broker.transactions.ending import Endings
 from logmq.broker.transactions.table import Forgotten, TransactionTable
 from logmq.broker.transactions.transaction import (
+    NO_EPOCH,
     NO_PRODUCER,
     NOBODY,
     Phase,
@@ -79,6 +80,7 @@ class TransactionCoordinator:
         self._count_max = TRANSACTIONAL_ID_COUNT_MAX // share
         self._doubtful_ids = {row.producer_id for row in table} if may_be_outdated or table.damage else set()
         """Producer ids whose later epochs may have been given out already. Their next epoch is a new id instead."""
+        self._first_producer_id = table.store.epochs.loss.first_producer_id
         self._timer: asyncio.TimerHandle | None = None
         self._sweeps: set[asyncio.Task[None]] = set()
         self._seen: set[tuple[str, int]] = set()
@@ -122,6 +124,7 @@ class TransactionCoordinator:
         """
         if not 0 < timeout_ms <= TRANSACTION_TIMEOUT_MAX_MS:
             raise InvalidTransactionTimeout(timeout_ms, TRANSACTION_TIMEOUT_MAX_MS)
+        self._check_not_lost(before)
 
         async def change(known: TransactionState | None) -> ProducerIdentity:
             if known is None:
@@ -140,8 +143,8 @@ class TransactionCoordinator:
 
     async def _next_id(self, row: TransactionState) -> int:
         """A new producer id if the current one cannot have another epoch; otherwise NO_PRODUCER."""
-        is_spent = row.is_exhausted or row.producer_id in self._doubtful_ids
-        return await self._new_producer_id() if is_spent else NO_PRODUCER
+        is_old = row.producer_id in self._doubtful_ids or row.producer_id < self._first_producer_id
+        return await self._new_producer_id() if row.is_exhausted or is_old else NO_PRODUCER
 
     async def _new_row(self, id: str, timeout_ms: int) -> TransactionState:
         if len(self._table) >= self._count_max:
@@ -190,6 +193,8 @@ class TransactionCoordinator:
 
         async def change(known: TransactionState | None) -> ProducerIdentity:
             if raises_epoch and known is not None and known.phase is not Phase.EMPTY and known.repeats(*producer):
+                if not known.commits:
+                    self._check_not_lost(producer)
                 return _repeated_end(known, commit=commit)  # its answer was lost, or the transaction has timed out
             row = self._owned(id, producer)
             if row.phase is not Phase.ONGOING:
@@ -202,7 +207,16 @@ class TransactionCoordinator:
 
         return await self._change(id, change)
 
+    def _check_not_lost(self, producer: ProducerIdentity) -> None:
+        """Fence a producer from before the last loss of data, even if no transaction of it is known to be open.
+
+        It may have begun one in the lost time, and would commit only the rest of it.
+        """
+        if 0 <= producer.producer_id < self._first_producer_id:
+            raise TransactionFenced(producer.producer_id, producer.epoch, NO_EPOCH)
+
     def _owned(self, id: str, producer: ProducerIdentity) -> TransactionState:
+        self._check_not_lost(producer)
         row = self._table.get(id)
         if row is None:
             raise UnknownProducer(id, producer.producer_id)

@@ -4,9 +4,11 @@ That happens when a marker was lost to damage, or when files or etcd were restor
 Readers would wait forever, and the producer's next commit would make the records visible.
 
 A single broker looks for them at its start. If the log of transactional ids tells how one ended, it ends that way
-again; otherwise it is aborted, after a grace period if its marker may be among damaged records. In a cluster no marker
-is lost by itself, so each broker checks from time to time that what waits in its partitions still has a coordinator,
-and aborts the rest.
+again; otherwise it is aborted, after a grace period if its marker may be among damaged records. After a loss of data it
+also aborts the transactions that are still open, since their producers are fenced.
+
+In a cluster no marker is lost by itself, so each broker checks from time to time that what waits in its partitions
+still has a coordinator, and aborts the rest.
 """
 
 from __future__ import annotations
@@ -72,6 +74,8 @@ class HangingTransactions:
                 await history.load()
         decisions = self._groups.offsets_in(0).decisions
         outdated = {id for id, row in rows.items() if decisions.get(id, 0) > row.decision}
+        first_id = self._store.epochs.loss.first_producer_id
+        outdated |= {id for id, row in rows.items() if row.is_open and id < first_id}
         for part in sorted(parts, key=str):
             outcome = history.outcomes.get(part)
             try:

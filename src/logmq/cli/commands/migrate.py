@@ -95,7 +95,7 @@ class _Directory:
 
         directory = Directory(self.path)
         stack.callback(directory.close)
-        return await LocalEngine.open(directory, Config(data_dir=self.path), _ADDRESS, stack, _fail)
+        return await LocalEngine.open(directory, Config(data_dir=self.path), _ADDRESS, stack, _fail, opens_epoch=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,6 @@ from logmq.security.security import Security
 from logmq.security.session import Session
 from logmq.storage.engine import Node
 
-LEADER_EPOCH = 0
-"""The epoch of every partition, whichever broker leads it. No leader ever removes records that another one has shown,
-so clients need not check for truncated logs."""
 _ANY_ADDRESS = frozenset({"", "0.0.0.0", "::"})
 """Listening addresses that do not tell how the broker can be reached."""
 

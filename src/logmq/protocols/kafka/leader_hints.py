@@ -4,8 +4,8 @@ responses (KIP-951).
 of a partition   tag | size | current leader: id i32, epoch i32, tags
 of the response  tag 0 | size | node endpoints: compact array of id i32, host, port i32, rack nullable, tags
 
-librdkafka follows a hint whose epoch is not older than the one it knows. The Java client wants a newer epoch. As there
-never is one (see `LEADER_EPOCH`), it asks for Metadata instead.
+librdkafka follows a hint whose epoch is not older than the one it knows. The Java client wants a newer epoch. As a
+cluster stays in one epoch, it asks for Metadata instead.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.context import LEADER_EPOCH, KafkaContext
+from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.packing import string_of, uvarint
 
 _I32 = struct.Struct(">i")
@@ -38,7 +38,7 @@ class LeaderHints:
         if leader_id is None or leader_id == self._context.node.node_id:
             return _NO_TAGS
         self._leader_ids.add(leader_id)
-        return _tagged(self._leader_tag, _LEADER.pack(leader_id, LEADER_EPOCH) + _NO_TAGS)
+        return _tagged(self._leader_tag, _LEADER.pack(leader_id, self._context.broker.epochs.current) + _NO_TAGS)
 
     def of_response(self) -> bytes:
         """The tagged fields of the response: the addresses of the leaders that its partitions name."""

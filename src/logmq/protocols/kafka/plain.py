@@ -54,11 +54,13 @@ def encode_payloads(payloads: Sequence[bytes], offset_deltas: Sequence[int]) -> 
     return encode_values(payloads, offset_deltas), len(payloads)
 
 
-def as_batches(chunk: Chunk, size_max: int, encode: Encode = encode_payloads, *, at_least_one: bool) -> Batches:
+def as_batches(
+    chunk: Chunk, size_max: int, encode: Encode = encode_payloads, *, at_least_one: bool, leader_epoch: int = 0
+) -> Batches:
     """The frames of a chunk as uncompressed batches, which have at most `size_max` bytes together.
 
     There is a batch for each time of commit that the store knows. With `at_least_one`, the first record is included
-    whatever its size.
+    whatever its size. Frames do not say in which epoch they were written; the current one serves consumers as well.
     """
     starts, end = frames.walk(chunk.data)
     ends = [*starts[1:], end]
@@ -72,7 +74,7 @@ def as_batches(chunk: Chunk, size_max: int, encode: Encode = encode_payloads, *,
         if last == first and at_least_one and not encoded:
             last += 1
         if last > first:
-            encoded.append(_batch(chunk, starts[first:last], ends[first:last], timestamp_ms, encode))
+            encoded.append(_batch(chunk, starts[first:last], ends[first:last], timestamp_ms, encode, leader_epoch))
             remaining -= len(encoded[-1])
             first = last
         if last < stop:
@@ -80,14 +82,18 @@ def as_batches(chunk: Chunk, size_max: int, encode: Encode = encode_payloads, *,
     return Batches(b"".join(encoded), chunk.next_offset)
 
 
-def _batch(chunk: Chunk, starts: list[int], ends: list[int], timestamp_ms: int, encode: Encode) -> bytes:
+def _batch(
+    chunk: Chunk, starts: list[int], ends: list[int], timestamp_ms: int, encode: Encode, leader_epoch: int
+) -> bytes:
     base = starts[0]
     deltas = [end - base - 1 for end in ends]
     encoded = encode(frames.cut(chunk.data, starts, ends[-1]), deltas)
-    return _batch_of(chunk.first_offset + base, deltas, encoded, timestamp_ms)
+    return _batch_of(chunk.first_offset + base, deltas, encoded, timestamp_ms, leader_epoch)
 
 
-def _batch_of(base_offset: int, deltas: list[int], encoded: tuple[bytes, int], timestamp_ms: int) -> bytes:
+def _batch_of(
+    base_offset: int, deltas: list[int], encoded: tuple[bytes, int], timestamp_ms: int, leader_epoch: int = 0
+) -> bytes:
     body, count = encoded
     return batch_of(
         body=body,
@@ -97,6 +103,7 @@ def _batch_of(base_offset: int, deltas: list[int], encoded: tuple[bytes, int], t
         base_timestamp_ms=timestamp_ms,
         max_timestamp_ms=timestamp_ms,
         attributes=0 if timestamp_ms == NO_TIME else LOG_APPEND_TIME,
+        leader_epoch=leader_epoch,
     )
 
 

@@ -38,6 +38,7 @@ from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.succession import evict_predecessor, place_of, this_machine
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Node
+from logmq.storage.epochs import ENTRY_KIND, decode_current
 from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
@@ -90,6 +91,7 @@ class ClusterEngine:
         with _failing_the_start("the cluster cannot be read"):
             await until_answered(partial(claim, keys, objects))
             await member.open()
+            member.store.epochs = decode_current(await member.meta.entries(ENTRY_KIND))
         for work in (member.run(), until_answered(member.store.report_missing)):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, config)

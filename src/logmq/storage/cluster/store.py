@@ -53,6 +53,7 @@ from logmq.storage.engine import (
     Switched,
     unheld_end,
 )
+from logmq.storage.epochs import Epochs
 from logmq.storage.overview import Overview
 from logmq.storage.statistics import ClusterStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters
@@ -92,6 +93,7 @@ class ClusterStore:
             clock, self.metrics, self._compactable_end,
         )  # fmt: skip
         self.erasure = ClusterErasure(partitions, objects, put, checkpoints, clock, config.checkpoint_interval_ms)
+        self.epochs = Epochs()
         self.history = History()
         self._notes = Notes(partitions, leadership, objects, clock)
         self.recovery = RecoveryStatistics(0.0, 0, 0, 0, 0, 0, 0)

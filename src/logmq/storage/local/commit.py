@@ -87,6 +87,8 @@ class Commits:
         self.logs = logs
         self.journal = journal
         self.metrics = StorageMetrics()
+        self.leader_epoch = 0
+        """The epoch with which batches are marked."""
         self._checkpointer = checkpointer
         self._clock = clock
         self._executor = executor
@@ -137,7 +139,7 @@ class Commits:
                 if not group.appends:
                     continue
             try:
-                placed.append((group, group.log.place(group.appends, group.size, timestamp_ms)))
+                placed.append((group, group.log.place(group.appends, group.size, timestamp_ms, self.leader_epoch)))
             except OSError as error:
                 self._restore_producers(group.log)
                 group.fail(_as_refusal(error))

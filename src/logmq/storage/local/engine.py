@@ -11,10 +11,11 @@ from logmq.config import Config, SyncMode
 from logmq.errors import StartupError
 from logmq.model import TopicMetadata
 from logmq.storage.conversion import specs_with_copies
+from logmq.storage.local.continuity import Continuity
 from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.names import META, RESTORING, parse_segment, stored_partition
-from logmq.storage.local.recovery.findings import found_facts, recovery_summary, report_recovery
+from logmq.storage.local.recovery.findings import found_facts, recovery_summary, report_loss, report_recovery
 from logmq.storage.local.refusal import NameCollides
 from logmq.storage.local.store import LocalStore
 from logmq.storage.sole_member import SoleMember
@@ -42,11 +43,13 @@ class LocalEngine:
         stack: AsyncExitStack,
         on_failure: Callable[[BaseException], None],
         clock: Clock = SYSTEM_CLOCK,
+        *,
+        opens_epoch: bool = True,
     ) -> LocalEngine:
         """Open and recover a locked directory; `stack` closes what is in it.
 
         `address` is where clients reach this broker. `on_failure` is called on the event loop when a sync has failed:
-        nothing can be acknowledged any more. Raises: StartupError.
+        nothing can be acknowledged any more. A migration, which has no clients, opens no epoch. Raises: StartupError.
         """
         if (config.data_dir / RESTORING).exists():
             raise StartupError(
@@ -64,14 +67,19 @@ class LocalEngine:
             specs = [spec for topic in await meta.topics() for spec in specs_with_copies(topic)]
             newer = {partition for topic in found for partition in topic.partitions()}
             store = LocalStore.open(directory, specs, config, clock, on_failure, newer)
+            continuity = Continuity(directory, meta, store, config)
+            stack.push_async_callback(continuity.close)
+            await meta.raise_log_ids(store.log_id_max)
+            loss = await continuity.open_epoch(clock.now_ms(), found, had_meta=is_known) if opens_epoch else None
         except (OSError, SyncFailed, NameCollides) as error:
             raise StartupError(f"{config.data_dir} cannot be recovered: {error}") from error
-        stack.push_async_callback(store.close)
-        await meta.raise_log_ids(store.log_id_max)
         store.finish_drops_of(meta)
         report_recovery(store.report)
         membership = SoleMember(*address, config.node_id)
-        return cls(meta, store, membership, tuple(_facts(config, store, found, is_known=is_known)))
+        facts = [*_facts(config, store, found, is_known=is_known)]
+        if loss is not None and (is_known or found):  # a new directory has nothing to lose
+            facts.append(report_loss(loss, store.epochs.current))
+        return cls(meta, store, membership, tuple(facts))
 
     async def leave(self) -> None:
         """See `Engine.leave`. There is no other broker to hand over to."""

@@ -110,7 +110,7 @@ class PartitionLog:
 
     # -- writing, by the committing thread only ------------------------------------------------------------------
 
-    def place(self, appends: Sequence[Append], size: int, timestamp_ms: int) -> PlacedAppends:
+    def place(self, appends: Sequence[Append], size: int, timestamp_ms: int, leader_epoch: int) -> PlacedAppends:
         """Give `size` bytes of appends the next offsets, in a new segment if this one is full. Nothing is written yet.
 
         Raises: OSError, after which nothing has changed.
@@ -121,7 +121,7 @@ class PartitionLog:
         segment, tail = self.segments[-1], self.tail
         file = self.dirty.get(segment) or segment.file
         before, before_ms = tail.end, self.last_append_ms
-        buffers, self.last_append_ms = self._move_tail(appends, size, timestamp_ms)
+        buffers, self.last_append_ms = self._move_tail(appends, size, timestamp_ms, leader_epoch)
         return PlacedAppends(self, segment, file, before, before_ms, tail.end, buffers, size)
 
     def write(self, placed: PlacedAppends) -> None:
@@ -143,13 +143,15 @@ class PartitionLog:
             return max(0, timestamp_ms)  # a batch may have been stored with -1 for no time
         return max(self.last_append_ms, timestamp_ms)
 
-    def _move_tail(self, appends: Sequence[Append], size: int, timestamp_ms: int) -> tuple[list[Octets], int]:
+    def _move_tail(
+        self, appends: Sequence[Append], size: int, timestamp_ms: int, leader_epoch: int
+    ) -> tuple[list[Octets], int]:
         """Move the tail over appends; returns their bytes as they are stored, and the time to index them under."""
         tail = self.tail
         placed = []
         offset, latest_ms = tail.end.offset, -1
         for append in appends:
-            placed.append(self.codec.place(append.data, append.starts, offset))
+            placed.append(self.codec.place(append.data, append.starts, offset, leader_epoch))
             offset += append.offset_count
             latest_ms = max(latest_ms, timestamp_ms if append.timestamp_ms is None else append.timestamp_ms)
         latest_ms = self.latest_ms(timestamp_ms if latest_ms < 0 else latest_ms)

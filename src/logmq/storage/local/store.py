@@ -37,6 +37,7 @@ from logmq.storage.engine import (
     ProducerBatch,
     Switched,
 )
+from logmq.storage.epochs import Epochs
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.committer import Committer, Item, fail
 from logmq.storage.local.compaction import gaps
@@ -78,6 +79,7 @@ class LocalStore:
         self.recovery = _recovery_statistics(recovered.report, recovery_s)
         self.log_id_max = recovered.log_id_max
         """No new log may have this id or a smaller one."""
+        self.epochs = Epochs()
         self._files = files
         self._opened = recovered.opened
         self._logs = recovered.logs
@@ -133,6 +135,15 @@ class LocalStore:
             found=found,
         )
         return cls(files, recovered, config, clock, executor, on_failure, clock.monotonic() - began)
+
+    def enter_epoch(self, epochs: Epochs, topics: Iterable[TopicMetadata]) -> None:
+        """Mark new batches with the current epoch, and tell the logs where they lost records. Before any append."""
+        self.epochs = epochs
+        self._commits.leader_epoch = epochs.current
+        for topic in topics if epochs.loss.epoch else ():
+            for partition in topic.partitions():
+                if (end := epochs.end_of(epochs.loss.epoch - 1, topic, partition.index)) is not None:
+                    self._logs[partition].producers.lost_from = end.offset
 
     # -- appending ---------------------------------------------------------------------------------------------------
 
@@ -321,6 +332,11 @@ class LocalStore:
     def failure(self) -> LogMQError | None:
         """See `LogStore.failure`."""
         return self._failure
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether everything that was acknowledged is on disk. Only reliable after `close`."""
+        return not self._commits.unsynced
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`."""

@@ -20,6 +20,7 @@ from logmq.errors import Damaged, MigrationRefused, OutOfOrderSequence, Producer
 from logmq.model import Format, TopicPartition
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import ENTRY_KINDS, Appended, Chunk, ProducerBatch, Role
+from logmq.storage.epochs import CURRENT, ENTRY_KIND, HISTORY, Epochs, Loss, decode_current, encode_current
 from logmq.storage.local.store import LocalStore
 
 P0, P1 = TopicPartition("plain", 0), TopicPartition("plain", 1)
@@ -115,6 +116,20 @@ async def everything(side: Side) -> dict[str, object]:
                 await side.store.find_timestamp(partition, time_ms) for time_ms in range(1_000_000, 1_050_000, 10_000)
             ]
     return found
+
+
+async def test_the_target_continues_in_the_epoch_of_the_source(tmp_path: Path) -> None:
+    """Running Kafka clients would ignore an earlier one. Batches are equal although each store marks them itself."""
+    clock, epochs = MovedClock(), Epochs(31_064_400, Loss(31_000_000, 77))
+    source, target = LocalSide(tmp_path / "data", clock), ClusterSide(clock)
+    async with source.open() as side:
+        side.store.enter_epoch(epochs, [])
+        await side.meta.change_entries(ENTRY_KIND, {CURRENT: encode_current(epochs), HISTORY: "{}"})
+        await fill(side, clock)
+    async with source.open() as old, target.open() as new:
+        assert await migrate(old, new) == []
+        entries = await new.meta.entries(ENTRY_KIND)
+        assert (decode_current(entries), HISTORY in entries) == (epochs, False)
 
 
 async def test_all_of_it_is_the_same_there(ends: Ends) -> None:

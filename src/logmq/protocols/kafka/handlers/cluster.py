@@ -10,7 +10,7 @@ from kio.schema.errors import ErrorCode
 from logmq.errors import LogMQError
 from logmq.limits import DESCRIBED_PARTITIONS_MAX
 from logmq.model import TopicMetadata, TopicPartition
-from logmq.protocols.kafka.context import LEADER_EPOCH, KafkaContext
+from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.handlers.metadata import OPERATIONS_UNKNOWN, cluster_operations
 from logmq.protocols.kafka.items import SUCCESS, failure
@@ -113,7 +113,7 @@ def _quorum(context: KafkaContext) -> Fields:
     return {
         **SUCCESS,
         "leader_id": leader_id,
-        "leader_epoch": LEADER_EPOCH,
+        "leader_epoch": context.broker.epochs.current,
         "high_watermark": 0,
         "current_voters": replicas,
         "observers": (),
@@ -194,7 +194,7 @@ def _describe_partition(partition: TopicPartition, context: KafkaContext) -> Fie
         "error_code": ErrorCode.leader_not_available if leader_id is None else ErrorCode.none,
         "partition_index": partition.index,
         "leader_id": _NO_LEADER if leader_id is None else leader_id,
-        "leader_epoch": LEADER_EPOCH,
+        "leader_epoch": context.broker.epochs.current,
         "replica_nodes": replicas,
         "isr_nodes": replicas,
         "eligible_leader_replicas": (),

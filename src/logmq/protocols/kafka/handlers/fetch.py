@@ -205,7 +205,7 @@ async def _read(
             access.require(Operation.READ, ResourceType.TOPIC, requested.partition.topic)
         bounds = broker.records.bounds(requested.partition)
         broker.check_leader(requested.partition)
-        check_epoch(requested.epoch, bounds.leader_epoch)
+        check_epoch(requested.epoch, broker.epochs.current)
         if not bounds.log_start_offset <= requested.offset <= bounds.high_watermark:
             raise OffsetOutOfRange(requested.offset, bounds.log_start_offset, bounds.high_watermark)
         end = bounds.last_stable_offset if committed_only else bounds.high_watermark
@@ -219,7 +219,9 @@ async def _read(
             size_max, encode = min(size_max, LINES_SIZE_MAX), encode_lines
         chunk = await _chunk(broker, topic, requested, size_max, end)
         if chunk.is_plain(topic):
-            data, next_offset = as_batches(chunk, size_max, encode, at_least_one=at_least_one)
+            data, next_offset = as_batches(
+                chunk, size_max, encode, at_least_one=at_least_one, leader_epoch=broker.epochs.current
+            )
         else:
             data, next_offset = _whole_batches(chunk, size_max, end, at_least_one=at_least_one)
         aborted = (

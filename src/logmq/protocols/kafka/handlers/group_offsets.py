@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
+from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.classic.member import NO_GENERATION, Caller
@@ -269,6 +270,10 @@ def _committed(group: _Group, partition: TopicPartition, context: KafkaContext) 
             groups.of(group.name).offsets.check(group.name, partition)
         except LogMQError as error:
             return _offset_fields(partition.index, _NO_OFFSET, group_code(error))
+    elif (current := context.broker.epochs.current) and not 0 < found.leader_epoch <= current:
+        # Epoch 0 may be a client's default for none, and would send the next consumer back. With an epoch that the
+        # broker has not reached, that consumer would wait for it.
+        found = replace(found, leader_epoch=NO_LEADER_EPOCH)
     return _offset_fields(partition.index, found or _NO_OFFSET)
 
 

@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
 
-from logmq.errors import LogMQError
+from logmq.broker.broker import BrokerCore
+from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import UnknownTime, check_epoch, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
+from logmq.storage.epochs import EpochEnd
 from logmq.turns import Turns
 
 if TYPE_CHECKING:
@@ -28,7 +30,7 @@ _REMOTE = frozenset({-5, -6})
 """The last record in remote storage and the first that waits for it (KIP-1005, KIP-1023): there is none."""
 _READ_COMMITTED = 1
 
-_UNDEFINED = -1
+_UNDEFINED = EpochEnd(-1, -1)
 
 
 # -- ListOffsets -------------------------------------------------------------------------------------------------------
@@ -58,7 +60,7 @@ async def _list_offset(
         context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
         bounds = context.broker.records.bounds(partition)
         context.broker.check_leader(partition)
-        check_epoch(getattr(requested, "current_leader_epoch", -1), bounds.leader_epoch)
+        check_epoch(getattr(requested, "current_leader_epoch", -1), context.broker.epochs.current)
         if requested.timestamp == _LATEST:
             offset = bounds.last_stable_offset if committed_only else bounds.high_watermark
         elif requested.timestamp in {_EARLIEST, _EARLIEST_LOCAL}:
@@ -67,7 +69,7 @@ async def _list_offset(
             offset, timestamp = await _by_time(partition, requested.timestamp, context)
             if committed_only and offset >= context.broker.records.bounds(partition).last_stable_offset:
                 offset = timestamp = -1
-        epoch = bounds.leader_epoch
+        epoch = context.broker.epochs.current
     except LogMQError as error:
         code = code_of(error)
     return {
@@ -94,8 +96,7 @@ async def _by_time(partition: TopicPartition, timestamp: int, context: KafkaCont
 async def offset_for_leader_epoch(request: requests.OffsetForLeaderEpoch, context: KafkaContext) -> Fields:
     """Return the end offset of a leader epoch, by which clients detect a truncated log.
 
-    There is only epoch 0, which ends at the high watermark, whichever broker leads. Source: KIP-101, KIP-279,
-    KIP-320.
+    Source: KIP-101, KIP-279, KIP-320.
     """
     topics, turns = [], Turns()
     for topic in request.topics:
@@ -106,17 +107,26 @@ async def offset_for_leader_epoch(request: requests.OffsetForLeaderEpoch, contex
 
 
 def _epoch_end(topic: str, requested: requests.LeaderEpochPartition, context: KafkaContext) -> Fields:
+    code, end = ErrorCode.none, _UNDEFINED
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
-        bounds = context.broker.records.bounds(TopicPartition(topic, requested.partition))
-        context.broker.check_leader(TopicPartition(topic, requested.partition))
-        check_epoch(requested.current_leader_epoch, bounds.leader_epoch)
+        end = _find_end(TopicPartition(topic, requested.partition), requested, context.broker)
     except LogMQError as error:
-        return _epoch_result(requested, code_of(error), _UNDEFINED, _UNDEFINED)
-    if requested.leader_epoch != bounds.leader_epoch:
-        return _epoch_result(requested, ErrorCode.none, _UNDEFINED, _UNDEFINED)
-    return _epoch_result(requested, ErrorCode.none, bounds.leader_epoch, bounds.high_watermark)
+        code = code_of(error)
+    return {"error_code": code, "partition": requested.partition, "leader_epoch": end.epoch, "end_offset": end.offset}
 
 
-def _epoch_result(requested: requests.LeaderEpochPartition, code: ErrorCode, epoch: int, end_offset: int) -> Fields:
-    return {"error_code": code, "partition": requested.partition, "leader_epoch": epoch, "end_offset": end_offset}
+def _find_end(partition: TopicPartition, requested: requests.LeaderEpochPartition, broker: BrokerCore) -> EpochEnd:
+    epoch, epochs = requested.leader_epoch, broker.epochs
+    try:
+        topic = broker.topics.check_partition(partition)
+    except (UnknownTopic, UnknownPartition):
+        if epochs.is_before_loss(epoch):  # tells the Python client a lost topic from a deleted one
+            return EpochEnd(0, 0)
+        raise
+    broker.check_leader(partition)
+    check_epoch(requested.current_leader_epoch, epochs.current)
+    if not 0 <= epoch <= epochs.current:
+        return _UNDEFINED
+    end = epochs.end_of(epoch, topic, partition.index)
+    return end or EpochEnd(epoch, broker.records.bounds(partition).high_watermark)

@@ -29,7 +29,7 @@ from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.ingest import auto_create_topic
 from logmq.protocols.kafka.api import METADATA
-from logmq.protocols.kafka.context import LEADER_EPOCH, TOPICS_CREATED_MAX, KafkaContext
+from logmq.protocols.kafka.context import TOPICS_CREATED_MAX, KafkaContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import read
 from logmq.protocols.kafka.errors import code_of
@@ -45,7 +45,6 @@ if TYPE_CHECKING:
 _FLEXIBLE = 9
 _I32 = struct.Struct(">i")
 _I16 = struct.Struct(">h")
-_LEADER_EPOCH = _I32.pack(LEADER_EPOCH)
 _NO_LEADER = -1
 OPERATIONS_UNKNOWN = -(2**31)
 """Sent to clients that did not ask for their permitted operations."""
@@ -230,7 +229,8 @@ class _Leaders:
         if leader_id not in self._around:
             version, leader = self._version, _I32.pack(_NO_LEADER if leader_id is None else leader_id)
             replicas = _count(version, 0) if leader_id is None else _count(version, 1) + leader
-            after = [leader, _LEADER_EPOCH if version >= 7 else b"", replicas, replicas]
+            epoch = _I32.pack(self._context.broker.epochs.current) if version >= 7 else b""
+            after = [leader, epoch, replicas, replicas]
             if version >= 5:
                 after.append(_count(version, 0))
             code = ErrorCode.leader_not_available if leader_id is None else ErrorCode.none

@@ -17,7 +17,7 @@ from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.queues.jobs import PartitionProgress
 from logmq.errors import GroupHasMembers, LogMQError, OffsetOutOfRange, UnknownQueue
 from logmq.model import Format, TopicMetadata, TopicPartition
-from logmq.protocols.kafka.context import LEADER_EPOCH, KafkaContext
+from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.handlers.share_groups import find_share_group, group_failure
 from logmq.protocols.kafka.items import SUCCESS
 from logmq.protocols.kafka.messages import Fields
@@ -86,14 +86,17 @@ async def _describe_group(group: requests.ShareOffsetsGroup, context: KafkaConte
             outcome, known = SUCCESS, progress.get(name, {})
         except LogMQError as error:
             outcome = group_failure(error)
-        partitions = [{**_progress(index, known.get(index)), **outcome} async for index in turns.over(indexes)]
+        partitions = [
+            {**_progress(index, known.get(index), context.broker.epochs.current), **outcome}
+            async for index in turns.over(indexes)
+        ]
         topics.append({**_identity(name, context), "partitions": partitions})
     return topics
 
 
-def _progress(index: int, progress: PartitionProgress | None) -> Fields:
+def _progress(index: int, progress: PartitionProgress | None, epoch: int) -> Fields:
     start, lag = (-1, -1) if progress is None else (progress.start_offset, progress.unfinished)
-    return {"partition_index": index, "start_offset": start, "leader_epoch": LEADER_EPOCH, "lag": lag}
+    return {"partition_index": index, "start_offset": start, "leader_epoch": epoch, "lag": lag}
 
 
 # -- AlterShareGroupOffsets --------------------------------------------------------------------------------------------

@@ -48,6 +48,7 @@ from logmq.storage.local.names import (
     COMPACTION,
     META,
     RESTORING,
+    SEAL,
     index_name,
     log_name,
     parse_journal,
@@ -166,6 +167,7 @@ def _problems(found: Found, damaged: set[str]) -> list[str]:
 def _begin(files: Files, opened: OpenFiles, logs: Mapping[TopicPartition, StoredLog], path: Path) -> dict[str, int]:
     """Step 1, and create the files. Returns the sizes of those that an interrupted restore has left."""
     files.create(RESTORING)
+    files.create(SEAL)  # tells the broker of the restore, even if the backup has no record of epochs
     files.sync_names()
     names = [
         name(partition, segment.base_offset)

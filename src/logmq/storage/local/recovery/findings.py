@@ -54,6 +54,13 @@ def found_facts(topics: Sequence[TopicMetadata], *, is_known: bool) -> Iterator[
     yield "gone", f"{', '.join(gone)}; to have them back, stop the broker and put your last {META} back"
 
 
+def report_loss(reason: str, epoch: int) -> tuple[str, str]:
+    """Log why the newest data may have been lost, and return the same for the banner."""
+    consequence = "consumers rejoin their groups, and transactional producers are fenced"
+    _log.warning(f"the newest data may have been lost: {consequence}", extra={"reason": reason, "epoch": epoch})
+    return "epoch", f"{reason}, so {consequence}"
+
+
 def _count(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'s' * (count != 1)}"
 

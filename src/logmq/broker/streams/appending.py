@@ -79,7 +79,8 @@ def _append_to_closed(streams: Streams, stream: DurableStream, entry: StreamAppe
     again = entry.producer is not None and entry.producer == stream.row.closed_by
     if again or (entry.closes and not entry.body and stream.row.closed):
         return _outcome(streams, stream, entry.producer, duplicate=True)
-    raise ClosedStream(streams.end(stream))
+    end = streams.end(stream)
+    raise ClosedStream(end, streams.epoch_at(stream, end))
 
 
 def _payloads(streams: Streams, stream: DurableStream, entry: StreamAppend) -> list[bytes]:

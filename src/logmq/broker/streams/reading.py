@@ -25,6 +25,8 @@ class StreamChunk(NamedTuple):
     """Whether it reached the end of the stream at the time."""
     closed: bool
     """Whether the stream is closed and this is its end."""
+    epoch: int
+    """The epoch in which the stream reached `next_offset`."""
 
 
 async def read(streams: Streams, stream: DurableStream, offset: int, size_max: int) -> StreamChunk:
@@ -43,7 +45,8 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     except OffsetOutOfRange as error:
         raise OffsetGone(str(error)) from None
     up_to_date = at >= records.bounds(partition).last_stable_offset
-    return StreamChunk(values, max(at + stream.row.base, offset), up_to_date, up_to_date and stream.row.closed)
+    next_offset, closed = max(at + stream.row.base, offset), up_to_date and stream.row.closed
+    return StreamChunk(values, next_offset, up_to_date, closed, streams.epoch_at(stream, next_offset))
 
 
 async def wait_for_more(

@@ -51,9 +51,10 @@ class OffsetGone(StreamRefusal):
 class ClosedStream(StreamRefusal):
     """The stream accepts no more appends."""
 
-    def __init__(self, next_offset: int) -> None:
+    def __init__(self, next_offset: int, epoch: int) -> None:
         super().__init__("the stream is closed, nothing can be appended")
         self.next_offset = next_offset
+        self.epoch = epoch
 
 
 class NothingToAppend(StreamRefusal):

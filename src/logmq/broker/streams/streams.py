@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from logmq.broker.streams.refusals import DeletedStream, UnknownStream
+from logmq.broker.streams.refusals import DeletedStream, OffsetGone, UnknownStream
 from logmq.broker.streams.state import DurableStream, Row
 from logmq.broker.streams.table import TABLE, StreamTable
 from logmq.broker.tables.coordinators import Coordinators
@@ -135,6 +135,17 @@ class Streams:
         """The offset after its last record, as clients count. Raises: UnknownStream: it was dropped."""
         self.topic(stream)
         return self.broker.records.bounds(TopicPartition(stream.name, 0)).last_stable_offset + stream.row.base
+
+    def epoch_at(self, stream: DurableStream, offset: int) -> int:
+        """The epoch in which the stream reached an offset; 0 if it has just been deleted."""
+        topic = self._topic_or_none(stream)
+        return 0 if topic is None else self.broker.epochs.epoch_of(offset - stream.row.base, topic, 0)
+
+    def check_not_lost(self, stream: DurableStream, offset: int, epoch: int) -> None:
+        """Check that the stream still has what led to an offset in this epoch, unless that is 0. Raises: OffsetGone."""
+        end = self.broker.epochs.end_of(epoch, self.topic(stream), 0) if epoch else None
+        if end is not None and offset - stream.row.base > end.offset:
+            raise OffsetGone("the stream has lost data before this offset, as in a restore; read it from -1 again")
 
     def lock(self, name: str) -> asyncio.Lock:
         """The lock for creating or deleting the stream with this name."""

@@ -63,7 +63,7 @@ _SETTING = {
 _TOPIC = {
     "name": "orders", "format": "batch", "internal": False, "offset_unit": "records", "compacted": False,
     "created_ms": 1767225600000, **_COUNT, "size_bytes": 180, "partitions": [_PARTITION], "open_transactions": [],
-    "settings": [_SETTING], "operations": ["describe", "read", "write"],
+    "settings": [_SETTING], "operations": ["describe", "read", "write"], "loss_epoch": 31064400,
 }  # fmt: skip
 _TOPIC_LINE = {
     "name": "orders", "format": "batch", "internal": False, "partition_count": 1, "size_bytes": 180,

@@ -100,7 +100,7 @@ class StreamProblem(RequestProblem):
 def _headers_of(refusal: refusals.StreamRefusal) -> dict[str, str]:
     match refusal:
         case refusals.ClosedStream():
-            return {"Stream-Closed": "true", "Stream-Next-Offset": offset_text(refusal.next_offset)}
+            return {"Stream-Closed": "true", "Stream-Next-Offset": offset_text(refusal.next_offset, refusal.epoch)}
         case refusals.StaleEpoch():
             return {"Producer-Epoch": str(refusal.current)}
         case refusals.SequenceGap():

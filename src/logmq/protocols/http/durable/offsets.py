@@ -1,6 +1,8 @@
 """Offsets and cursors as sent to clients of Durable Streams: opaque texts that sort in order.
 
-    0000000000000000_0000000000000042       the offset of the next record; the first part is reserved
+    0000000031064400_0000000000000042       the epoch in which the stream got here, and the offset of the next record
+
+The epoch shows whether the records before the offset have been lost since. It is not checked if it is 0.
 
 A cursor counts intervals of 20 seconds. Clients send it back, so that a cache does not return the same response to long
 polls forever.
@@ -14,8 +16,7 @@ from logmq.protocols.http.problems import InvalidInput
 
 START = "-1"
 NOW = "now"
-_OFFSET = re.compile(r"0{16}_(\d{16})")
-_FIRST_PART = "0" * 16
+_OFFSET = re.compile(r"(\d{16})_(\d{16})")
 
 _CURSOR_EPOCH_MS = 1_728_432_000_000
 """9 October 2024, from which the protocol counts intervals."""
@@ -23,17 +24,17 @@ _CURSOR_INTERVAL_MS = 20_000
 _CURSOR = re.compile(r"\d{1,15}")
 
 
-def offset_text(offset: int) -> str:
+def offset_text(offset: int, epoch: int) -> str:
     """The offset as sent to clients."""
-    return f"{_FIRST_PART}_{offset:016d}"
+    return f"{epoch:016d}_{offset:016d}"
 
 
-def parse_offset(text: str) -> int:
-    """Parse an offset sent by a client. Raises: InvalidInput."""
+def parse_offset(text: str) -> tuple[int, int]:
+    """Parse an offset sent by a client, and its epoch. Raises: InvalidInput."""
     match = _OFFSET.fullmatch(text)
     if match is None or not text.isascii():
         raise InvalidInput("invalid offset; use a Stream-Next-Offset from this broker, -1, or now", "offset")
-    return int(match[1])
+    return int(match[2]), int(match[1])
 
 
 def next_cursor(given: str | None, now_ms: int, jitter: int) -> str:

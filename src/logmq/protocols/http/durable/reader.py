@@ -145,7 +145,7 @@ def _data(content: bytes) -> bytes:
 
 
 def _control(part: StreamChunk, cursor: str) -> bytes:
-    control: dict[str, Any] = {"streamNextOffset": offset_text(part.next_offset)}
+    control: dict[str, Any] = {"streamNextOffset": offset_text(part.next_offset, part.epoch)}
     if part.closed:
         control["streamClosed"] = True
     else:

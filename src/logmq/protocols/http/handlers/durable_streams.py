@@ -50,12 +50,16 @@ async def create_stream(request: Request) -> Response:
     stream, is_new, topic_is_new = await create(streams, name, spec, check_conversion)
     if topic_is_new:
         audit_creation(request)
-    headers = {"Content-Type": stream.row.content_type, "Stream-Next-Offset": offset_text(streams.end(stream))}
+    headers = {"Content-Type": stream.row.content_type} | _next_offset(streams, stream, streams.end(stream))
     if is_new:
         headers["Location"] = str(request.url.replace(query="", fragment=""))
     if stream.row.closed:
         headers["Stream-Closed"] = "true"
     return Response(status_code=201 if is_new else 200, headers=headers)
+
+
+def _next_offset(streams: Streams, stream: DurableStream, offset: int) -> dict[str, str]:
+    return {"Stream-Next-Offset": offset_text(offset, streams.epoch_at(stream, offset))}
 
 
 def _check_rights(request: Request, spec: StreamSpec) -> None:
@@ -88,7 +92,7 @@ def _fork_of(request: Request) -> ForkSpec | None:
         return None
     return ForkSpec(
         unquote(source.partition("?")[0]).rpartition("/")[2],
-        None if offset is None else 0 if offset == START else parse_offset(offset),
+        None if offset is None else 0 if offset == START else parse_offset(offset)[0],
         0 if sub_offset is None else stream_headers.number(sub_offset, "Stream-Fork-Sub-Offset"),
     )
 
@@ -113,7 +117,7 @@ async def append_to_stream(request: Request) -> Response:
     )
     await wait_for_capacity(context_of(request).broker.records)
     outcome = await append(streams, stream, entry)
-    headers = {"Stream-Next-Offset": offset_text(outcome.next_offset)}
+    headers = _next_offset(streams, stream, outcome.next_offset)
     if outcome.closed:
         headers["Stream-Closed"] = "true"
     if outcome.producer is not None:
@@ -163,12 +167,16 @@ async def read_stream(request: Request) -> Response:
 def _offset_of(query: DurableStreamQuery, streams: Streams, stream: DurableStream) -> int:
     if query.offset in {None, START}:
         return streams.start(stream)
-    return streams.end(stream) if query.offset == NOW else parse_offset(query.offset or "")
+    if query.offset == NOW:
+        return streams.end(stream)
+    offset, epoch = parse_offset(query.offset or "")
+    streams.check_not_lost(stream, offset, epoch)
+    return offset
 
 
 def _describe(streams: Streams, stream: DurableStream) -> Response:
     row = stream.row
-    headers = {"Content-Type": row.content_type, "Stream-Next-Offset": offset_text(streams.end(stream))}
+    headers = {"Content-Type": row.content_type} | _next_offset(streams, stream, streams.end(stream))
     if row.ttl_s is not None:
         headers["Stream-TTL"] = str(row.ttl_s)
     if row.expires_ms is not None:
@@ -226,7 +234,7 @@ def _caching(request: Request) -> dict[str, str]:
 
 
 def _tag(stream: DurableStream, part: StreamChunk, offset: int) -> dict[str, str]:
-    return {"ETag": f'"{stream.row.log_id}:{offset}:{part.next_offset}{":c" if part.closed else ""}"'}
+    return {"ETag": f'"{stream.row.log_id}:{offset}:{part.next_offset}:{part.epoch}{":c" if part.closed else ""}"'}
 
 
 def _answer(stream: DurableStream, part: StreamChunk, headers: dict[str, str]) -> Response:
@@ -235,7 +243,7 @@ def _answer(stream: DurableStream, part: StreamChunk, headers: dict[str, str]) -
 
 
 def _where(part: StreamChunk) -> dict[str, str]:
-    headers = {"Stream-Next-Offset": offset_text(part.next_offset)}
+    headers = {"Stream-Next-Offset": offset_text(part.next_offset, part.epoch)}
     if part.up_to_date:
         headers["Stream-Up-To-Date"] = "true"
     if part.closed:

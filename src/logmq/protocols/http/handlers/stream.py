@@ -11,15 +11,21 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
-from logmq.errors import LogMQError
+from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
 from logmq.limits import LIVE_RATE_MAX
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.connection.output import HttpOutput, output_of
 from logmq.protocols.http.connection.websocket import SocketOutput
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.live.events import SERVER_SENT_EVENTS, SOCKET_MESSAGES, UNCHUNKED_EVENTS, EventFormat
+from logmq.protocols.http.live.events import (
+    RETRY_LATER,
+    SERVER_SENT_EVENTS,
+    SOCKET_MESSAGES,
+    UNCHUNKED_EVENTS,
+    EventFormat,
+)
 from logmq.protocols.http.live.hub import Hub, Selection, hub_of
-from logmq.protocols.http.live.positions import Start, after_event, at_offset, followed
+from logmq.protocols.http.live.positions import Start, after_event, at_offset, followed, split_epoch
 from logmq.protocols.http.live.socket_producer import SocketProducer
 from logmq.protocols.http.live.subscription import LiveSubscription, SubscriptionEnd
 from logmq.protocols.http.problems import answer_error
@@ -67,6 +73,10 @@ class Opening:
         return LiveSubscription(self._context, self._session, self.hub, self.selection, self._start, output)
 
 
+def _last_id(connection: HTTPConnection, query: StreamQuery) -> str | None:
+    return connection.headers.get("last-event-id") or query.after
+
+
 async def _open(connection: HTTPConnection, query: StreamQuery, format: EventFormat) -> Opening:
     """Check the request and find its start. Raises: LogMQError."""
     context, hub = context_of(connection), hub_of(connection)
@@ -74,8 +84,7 @@ async def _open(connection: HTTPConnection, query: StreamQuery, format: EventFor
     topic = await context.broker.topics.find(connection.path_params["topic"])
     selection = Selection(topic, query.partition, query.view(query.values), query.rate_max, format)
     await context.broker.refresh_bounds(followed(topic, query.partition))
-    last_id = connection.headers.get("last-event-id") or query.after
-    if last_id is not None:
+    if (last_id := _last_id(connection, query)) is not None:
         start = after_event(context, topic, query.partition, last_id)
     elif query.offset == LATEST:
         start = Start(hub.tail(selection), [])
@@ -90,7 +99,15 @@ async def _open(connection: HTTPConnection, query: StreamQuery, format: EventFor
 async def stream(request: Request) -> Response:
     """Stream new records as Server-Sent Events until the client disconnects."""
     format = UNCHUNKED_EVENTS if request.scope["http_version"] == "1.0" else SERVER_SENT_EVENTS
-    return EventStream(await _open(request, query_of(request, StreamQuery), format))
+    query = query_of(request, StreamQuery)
+    try:
+        return EventStream(await _open(request, query, format))
+    except (UnknownTopic, UnknownPartition):
+        _, epoch = split_epoch(_last_id(request, query) or "")
+        if epoch is None or not context_of(request).broker.epochs.is_before_loss(epoch):
+            raise
+    # The topic was lost rather than deleted, so its producers will create it again.
+    return Response(RETRY_LATER, media_type=EventStream.media_type, headers={"Cache-Control": "no-store"})
 
 
 class EventStream(Response):

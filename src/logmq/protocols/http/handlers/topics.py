@@ -109,7 +109,10 @@ class SettingAnswer(msgspec.Struct, frozen=True):
 
 
 class TopicAnswer(msgspec.Struct, frozen=True):
-    """A topic; without settings for clients that may not see them. `operations` are those that the client may use."""
+    """A topic; without settings for clients that may not see them. `operations` are those that the client may use.
+
+    `loss_epoch` changes when the broker may have lost its newest data, as in a restore, and reuses those offsets.
+    """
 
     name: str
     format: Format
@@ -124,6 +127,7 @@ class TopicAnswer(msgspec.Struct, frozen=True):
     open_transactions: list[OpenTransactionAnswer]
     settings: list[SettingAnswer]
     operations: list[str]
+    loss_epoch: int
 
 
 async def list_topics(request: Request) -> Response:
@@ -253,6 +257,7 @@ async def _describe(request: Request, topic: TopicMetadata) -> TopicAnswer:
         await transactions_for(request, snapshots),
         _settings(topic) if _shows_settings(request, topic) else [],
         operations_of(request, ResourceType.TOPIC, topic.name),
+        context.broker.epochs.loss.epoch,
     )
 
 

@@ -4,6 +4,8 @@
         id: 41
         data: {"partition": 0, "offset": 41, ...}
 
+        id: 41@31064400         after the events that are sent together; EventSource reconnects with this id
+
     WebSocket (RFC 6455), each a text frame:   {"type": "record", "position": "41", "record": {"partition": 0, ...}}
 
 Everything is framed once, here, so that the same bytes can be written to every subscriber.
@@ -23,6 +25,8 @@ from logmq.protocols.http.requests.bodies import event_of
 
 _RETRY_MS = 2000
 """Time after which EventSource reconnects. A restart of the broker takes a fraction of a second."""
+RETRY_LATER = f"retry: {_RETRY_MS}\n\n".encode()
+"""A stream without events. Unlike an error status, it lets EventSource try again."""
 
 
 class EventFormat(Protocol):
@@ -32,8 +36,12 @@ class EventFormat(Protocol):
     keep_alive: bytes
     """Sent after a while of silence; empty if the connection handles that itself."""
 
-    def begin(self, position: str) -> bytes:
+    def begin(self, position: str, epoch: int) -> bytes:
         """The start of the stream, from which a client continues if it loses the connection before the first record."""
+        ...
+
+    def reached(self, position: str, epoch: int) -> bytes:
+        """What lets the client continue after the events so far, even if the broker loses some of their records."""
         ...
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
@@ -58,9 +66,13 @@ class ServerSentEvents:
         self._frame = frame
         self.keep_alive = frame(b":\n\n")
 
-    def begin(self, position: str) -> bytes:
+    def begin(self, position: str, epoch: int) -> bytes:
         """An event without data only sets the id."""
-        return self._frame(f"retry: {_RETRY_MS}\nid: {position}\n\n".encode())
+        return self._frame(f"retry: {_RETRY_MS}\nid: {position}\n\n".encode()) + self.reached(position, epoch)
+
+    def reached(self, position: str, epoch: int) -> bytes:
+        """An id with the epoch, in an event of its own, since programs read the ids of records as offsets."""
+        return self._frame(f"id: {position}@{epoch}\n\n".encode()) if epoch else b""
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
         """One event for each record."""
@@ -85,9 +97,13 @@ class SocketMessages:
     name = "socket"
     keep_alive = b""  # pings do that
 
-    def begin(self, position: str) -> bytes:
+    def begin(self, position: str, epoch: int) -> bytes:
         """A message with the start of the stream."""
-        return _frame(_encode({"type": "begin", "position": position}))
+        return _frame(_encode({"type": "begin", "position": position, "epoch": epoch}))
+
+    def reached(self, position: str, epoch: int) -> bytes:
+        """Nothing: the client adds the epoch from `begin` itself."""
+        return b""
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
         """One message for each record."""

@@ -2,9 +2,10 @@
 
     41              the offset of the last record sent, if the stream follows one partition
     0=41,1=-1,2=7   the same for each partition, if it follows several
+    41@31064400     either of them, with the epoch in which it was sent
 
 A stream resumes after the position in an id. -1 is before the first record. A partition that is missing from an id was
-added later.
+added later. With an epoch, the broker can tell whether it has lost some of the records before that position.
 """
 
 from __future__ import annotations
@@ -20,8 +21,15 @@ from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput, RequestProblem
 from logmq.protocols.http.records.offsets import resolve_offset
 
+_EPOCH = re.compile(r"(.*)@([0-9]{1,10})")
 _ONE = re.compile(r"-1|[0-9]{1,19}")
 _OF_SEVERAL = re.compile(r"[0-9]{1,9}=(?:-1|[0-9]{1,19})(?:,[0-9]{1,9}=(?:-1|[0-9]{1,19}))*")
+
+
+def split_epoch(id: str) -> tuple[str, int | None]:
+    """An id without its epoch, and the epoch if it has one."""
+    match = _EPOCH.fullmatch(id)
+    return (id, None) if match is None else (match[1], int(match[2]))
 
 
 def parse(text: str) -> int | Mapping[int, int]:
@@ -79,6 +87,18 @@ class TopicRecreated(RequestProblem):
         )
 
 
+class RecordsLost(RequestProblem):
+    """The subscriber has received records that the log no longer has."""
+
+    status, code = 409, "RECORDS_LOST"
+
+    def __init__(self, partition: TopicPartition, offset: int, end: int) -> None:
+        super().__init__(
+            f"{partition} has lost offsets {end} to {offset - 1}, as in a restore. New records reuse them, so it is"
+            f" read from offset {end}"
+        )
+
+
 class Start(NamedTuple):
     """Where to begin, and problems to report to the subscriber."""
 
@@ -115,7 +135,8 @@ async def at_offset(context: HttpContext, topic: TopicMetadata, partition: int |
 
 def after_event(context: HttpContext, topic: TopicMetadata, partition: int | None, id: str) -> Start:
     """Continue after the event with this id. Raises: InvalidInput, UnknownPartition."""
-    given = parse(id)
+    position, epoch = split_epoch(id)
+    given = parse(position)
     offsets: dict[int, int] = {}
     problems: list[RequestProblem] = []
     for one in followed(topic, partition):
@@ -124,7 +145,11 @@ def after_event(context: HttpContext, topic: TopicMetadata, partition: int | Non
             offset = given if one.index == (partition or 0) else bounds.log_start_offset
         else:
             offset = given.get(one.index, bounds.log_start_offset)
-        if offset > bounds.high_watermark:
+        end = None if epoch is None else context.broker.epochs.end_of(epoch, topic, one.index)
+        if end is not None and offset > max(end.offset, bounds.log_start_offset):
+            problems.append(RecordsLost(one, offset, end.offset))
+            offset = end.offset
+        elif offset > bounds.high_watermark:
             problems.append(TopicRecreated(one, offset, bounds.high_watermark))
             offset = bounds.log_start_offset
         offsets[one.index] = offset

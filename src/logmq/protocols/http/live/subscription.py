@@ -67,7 +67,8 @@ class LiveSubscription:
     async def __aenter__(self) -> LiveSubscription:
         format = self._selection.format
         problems = [format.problem(problem_of(problem)) for problem in self._problems]
-        self._output.write(b"".join([format.begin(self._reader.positions.render()), *problems]))
+        begin = format.begin(self._reader.positions.render(), self._context.broker.epochs.current)
+        self._output.write(b"".join([begin, *problems]))
         self._catching_up = self._loop.create_task(self._catch_up())
         if self._access.limited:
             self._watching = self._loop.create_task(self._watch())

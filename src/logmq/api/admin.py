@@ -80,7 +80,8 @@ class Admin:
             PartitionInfo(one["partition"], one["log_start_offset"], _end(one), one["size_bytes"])
             for one in found["partitions"]
         ]
-        return TopicInfo(name, found["format"], partitions, {one["name"]: one["value"] for one in found["settings"]})
+        settings = {one["name"]: one["value"] for one in found["settings"]}
+        return TopicInfo(name, found["format"], partitions, settings, found.get("loss_epoch", 0))
 
     async def alter_topic(self, name: str, partitions: int | None, settings: Any) -> None:
         """Add partitions and change settings."""

@@ -4,6 +4,9 @@
 
 There is one fetch at a time for each leader, and the next begins when the reader has started on everything that the
 last one brought. So memory is bounded, and the network works while the reader does.
+
+Each fetch names the leader epoch in which its offsets are valid. After a restart the broker refuses that, and the feed
+asks where the epoch ended. If that is before a cursor, the broker has lost records, and the cursor goes back there.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, nullcontext
 from itertools import count, islice
 from typing import Any, NamedTuple
@@ -21,7 +24,7 @@ from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import FETCH, Code, check
 from logmq.api.kafka.retry import Retry
-from logmq.api.positions import Parsed, extent_of, resolve
+from logmq.api.positions import Parsed, ends_of_epoch, extent_of, resolve
 from logmq.api.record import Record
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.address import Address
@@ -90,14 +93,15 @@ class RecordFeed:
         self._tasks = Tasks()
         self._changes = Changes()
         self._layout: Layout | None = None
-        self._topic_id: bytes | None = None
+        """The topic as it was when the offsets here were last known to be valid; None while it does not exist."""
+        self._looking_up = asyncio.Lock()
         self._starts: dict[int, int] = {}
         self._cursors: dict[int, PartitionCursor] = {}
         self._fetchers: dict[tuple[Address | None, tuple[PartitionCursor, ...]], asyncio.Task[None]] = {}
         self._ready: deque[PartitionCursor] = deque()
         self._retries: set[Retry] = set()
         self._failure: Exception | None = None
-        self._has_begun = self._has_ended = self._is_missing = False
+        self._has_begun = self._has_ended = self._has_looked_up = False
         self._closing: asyncio.Task[None] | None = None
         self.current: PartitionCursor | None = None
         self._opening = opening.start(self._guarded(self._open()))
@@ -171,7 +175,7 @@ class RecordFeed:
                 self._decode(cursor)
             if cursor.is_stopped or cursor.batches is None:
                 self._ready.popleft()
-                if cursor.decoded >= cursor.end:
+                if cursor.decoded >= cursor.end and self._cursors.get(cursor.partition) is cursor:
                     del self._cursors[cursor.partition]
                     self._rearrange()
                 self._changes.notify()
@@ -214,8 +218,7 @@ class RecordFeed:
 
     def _is_caught_up(self) -> bool:
         """Whether the brokers have said that there is nothing more, so that silence means idleness."""
-        is_quiet = self._layout is not None and all(one.is_quiet for one in self._cursors.values())
-        return is_quiet or self._is_missing
+        return self._has_looked_up and all(one.is_quiet for one in self._cursors.values())
 
     # -- the start -----------------------------------------------------------------------------------------------------
 
@@ -228,7 +231,7 @@ class RecordFeed:
                 raise
             _log.warning("topic %s does not exist; waiting for it", plan.topic)
             return
-        self._topic_id = extent.topic_id
+        self._layout = extent.layout
         self._starts = await resolve(self._cluster, extent, plan.start)
         if plan.until is not None:
             ends = await resolve(self._cluster, extent, plan.until, exact=False)
@@ -274,26 +277,49 @@ class RecordFeed:
                 await retry.pause(error)
             else:
                 retry.restart()
-                await asyncio.sleep(_MISSING_INTERVAL_S if self._is_missing else _WATCH_INTERVAL_S)
+                await asyncio.sleep(_MISSING_INTERVAL_S if self._layout is None else _WATCH_INTERVAL_S)
 
     async def _look_up(self, timeout_s: float) -> None:
         """Follow the topic's partitions to their leaders. One attempt. Raises: UnknownTopic, if it was deleted."""
-        try:
-            layout = await self._cluster.layout(self.plan.topic, timeout_s)
-        except UnknownTopic:
-            layout = None
-        if self._topic_id is not None and (layout is None or layout.id != self._topic_id):
-            raise ServerError("UNKNOWN_TOPIC", f"topic {self.plan.topic!r} was deleted while it was being read")
-        self._is_missing = layout is None
-        if layout is not None:
-            self._layout, self._topic_id = layout, layout.id
+        async with self._looking_up:
+            try:
+                layout = await self._cluster.layout(self.plan.topic, timeout_s)
+            except UnknownTopic:
+                layout = None
+            known = self._layout
+            if known is not None and (layout is None or (layout.id, layout.epoch) != (known.id, known.epoch)):
+                ends = await ends_of_epoch(self._cluster, self.plan.topic, known, layout, timeout_s)
+                if ends is None:
+                    raise ServerError("UNKNOWN_TOPIC", f"topic {self.plan.topic!r} was deleted while it was being read")
+                self._go_back_to(ends, 0 if layout is None else len(layout.leaders))
+            self._layout, self._has_looked_up = layout, True
             self._found(layout)
             self._rearrange()
-        self._changes.notify()
+            self._changes.notify()
 
-    def _found(self, layout: Layout) -> None:
+    def _go_back_to(self, ends: Mapping[int, int], partition_count: int) -> None:
+        """Continue where the broker's logs diverge from what was read. The reader still gets what has arrived."""
+        self._starts = {index: min(start, ends.get(index, 0)) for index, start in self._starts.items()}
+        for index, cursor in list(self._cursors.items()):
+            end = ends.get(index, 0)
+            known_end = cursor.fetched if cursor.end == _NO_END else cursor.end
+            if known_end > end:
+                lost = (self.plan.topic, index, end, known_end - 1)
+                _log.warning("%s/%d has lost offsets %d to %d, as in a restore; new messages reuse them", *lost)
+            if cursor.end != _NO_END:  # what was to be read beyond there is gone
+                cursor.end = min(cursor.end, end)
+            if cursor.fetched > end or index >= partition_count:
+                del self._cursors[index]
+                self._restart(cursor, end if index < partition_count else None)
+
+    def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:
+        """Replace a cursor that was removed by one at `offset`, which is None if the partition is gone."""
+        if offset is not None and offset < cursor.end:
+            self._cursors[cursor.partition] = PartitionCursor(cursor.partition, offset, cursor.end)
+
+    def _found(self, layout: Layout | None) -> None:
         """Add cursors for partitions that are new, which are read from their beginning."""
-        if self.plan.until is None:
+        if layout is not None and self.plan.until is None:
             for index in range(len(layout.leaders)) if self.plan.partition is None else [self.plan.partition]:
                 if index not in self._cursors and index < len(layout.leaders):
                     self._cursors[index] = PartitionCursor(index, self._starts.get(index, 0))
@@ -305,9 +331,9 @@ class RecordFeed:
 
     def _rearrange(self) -> None:
         """Keep one fetcher for each leader, with the cursors of its partitions."""
-        if self._layout is None or self._closing is not None:
+        if self._closing is not None:
             return
-        leaders = self._layout.leaders
+        leaders = () if self._layout is None else self._layout.leaders
         by_leader: dict[Address | None, list[PartitionCursor]] = {}
         for cursor in self._unread() if self._failure is None else ():
             leader = leaders[cursor.partition] if cursor.partition < len(leaders) else None
@@ -343,19 +369,24 @@ class RecordFeed:
                 await self._look_up(retry.attempt_s)
             except LogMQError as next_error:
                 await retry.pause(next_error)
+            await asyncio.sleep(0)  # the lookup may have cancelled this task, whose cursors are then gone
         self._changes.notify()
 
     async def _fetch(self, links: Links, cursors: Sequence[PartitionCursor], timeout_s: float) -> None:
         """Fetch once for cursors with the same leader."""
-        assert self._layout is not None
+        layout = self._layout
+        assert layout is not None
         must_know = self.plan.until is not None or self.plan.idle_s is not None
         wait_s = 0 if must_know and not all(one.is_quiet for one in cursors) else _FETCH_WAIT_S
-        partitions = [{"index": one.partition, "offset": one.fetched, "size_max": _FETCH_SIZE} for one in cursors]
-        topics = [{"id": self._topic_id, "partitions": partitions}]
+        limits = {"leader_epoch": layout.epoch, "size_max": _FETCH_SIZE}
+        partitions = [{"index": one.partition, "offset": one.fetched, **limits} for one in cursors]
+        topics = [{"id": layout.id, "partitions": partitions}]
         request = {"wait_ms": int(wait_s * 1000), "size_max": _FETCH_SIZE, "topics": topics}
-        leader = self._layout.leader(self.plan.topic, cursors[0].partition)
+        leader = layout.leader(self.plan.topic, cursors[0].partition)
         answer = await links.ask(leader, FETCH, request, timeout_s + wait_s)
         check(answer.code, f"topic {self.plan.topic!r}")
+        if self._layout is None or self._layout.epoch != layout.epoch:
+            return  # a late answer, whose records the broker may have lost since
         results = list(zip(cursors, answer.topics[0].partitions, strict=True))
         is_quiet = not any(result.code or result.records for _, result in results)
         for cursor, result in results:

@@ -93,15 +93,23 @@ class GroupFeed(RecordFeed):
 
     # -- following the group -------------------------------------------------------------------------------------------
 
-    def _found(self, layout: Layout) -> None:
+    def _found(self, layout: Layout | None) -> None:
         """Join the group, now that the topic exists."""
-        if not self._membership and self._closing is None and self._failure is None:
-            self._membership.start(self._guarded(self._member.stay(layout.id)))
+        if layout is None or self._closing is not None or self._failure is not None:
+            return
+        self._member.read(layout.id)
+        if not self._membership:
+            self._membership.start(self._guarded(self._member.stay()))
             self._start(self._maintain())
+
+    def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:
+        """Read the partition again from the group's offset, which the broker has restored together with the log."""
+        cursor.is_stopped = True
+        self._assignment_work.notify()
 
     def _is_caught_up(self) -> bool:
         is_reading = self._member.has_joined and self._member.owned == self._cursors.keys() == self._member.assigned
-        return self._is_missing or (is_reading and super()._is_caught_up())
+        return (is_reading or self._layout is None) and super()._is_caught_up()
 
     def _follow_assignment(self) -> None:
         """Stop reading partitions that are no longer assigned."""
@@ -141,7 +149,7 @@ class GroupFeed(RecordFeed):
                 await retry.pause(error)
                 continue
             retry.restart()
-            if not self._releasable() and self._member.assigned <= self._cursors.keys():
+            if not self._releasable() and not self._unadopted():
                 await self._assignment_work.wait(max(0.0, due_s - loop.time()))
 
     def _releasable(self) -> set[int]:
@@ -159,17 +167,19 @@ class GroupFeed(RecordFeed):
             self._member.release(partitions)
             self._changes.notify()
 
+    def _unadopted(self) -> frozenset[int]:
+        """The assigned partitions that have no cursor yet; none while the topic is missing."""
+        return frozenset() if self._layout is None else self._member.assigned - self._cursors.keys()
+
     async def _adopt(self, timeout_s: float) -> None:
         """Add cursors for newly assigned partitions, at the group's offsets or else at the plan's start."""
-        new, session = self._member.assigned - self._cursors.keys(), self._member.session
+        new, session = self._unadopted(), self._member.session
         if not new:
             return
-        assert self._layout is not None
-        if max(new) >= len(self._layout.leaders):
-            await self._look_up(timeout_s)
         committed = await self._member.committed(new, timeout_s)
+        await self._look_up(timeout_s)  # the partitions may be new, and the offsets of a later epoch
         if session == self._member.session and self._closing is None:
-            for index in sorted(new & self._member.assigned):
+            for index in sorted(new & self._unadopted()):
                 cursor = PartitionCursor(index, committed.get(index, self._starts.get(index, 0)), id=next(_CURSOR_IDS))
                 cursor.committed = committed.get(index, -1)
                 self._cursors[index] = cursor

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
-from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.requests import LIST_OFFSETS, check
+from logmq.api.kafka.cluster import ClusterClient, Layout
+from logmq.api.kafka.requests import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Code, check
 from logmq.api.values import milliseconds
 from logmq.client.address import Address
 from logmq.client.records import offset_at
@@ -63,8 +63,7 @@ class ReadRange(NamedTuple):
     """The first offset of each chosen partition, and the end that readers see, at one moment."""
 
     topic: str
-    topic_id: bytes
-    partition_count: int
+    layout: Layout
     starts: Mapping[int, int]
     ends: Mapping[int, int]
 
@@ -77,7 +76,7 @@ async def extent_of(cluster: ClusterClient, topic: str, partition: int | None) -
     partitions = range(len(layout.leaders)) if partition is None else [partition]
     starts = await _list_offsets(cluster, topic, partitions, _EARLIEST)
     ends = await _list_offsets(cluster, topic, partitions, _LATEST)
-    return ReadRange(topic, layout.id, len(layout.leaders), starts, ends)
+    return ReadRange(topic, layout, starts, ends)
 
 
 async def resolve(cluster: ClusterClient, extent: ReadRange, position: Parsed, *, exact: bool = True) -> dict[int, int]:
@@ -91,8 +90,8 @@ async def resolve(cluster: ClusterClient, extent: ReadRange, position: Parsed, *
         found = await _list_offsets(cluster, extent.topic, list(extent.ends), position.ms)
         return {index: found[index] if 0 <= found[index] < end else end for index, end in extent.ends.items()}
     if isinstance(position, Mapping):
-        if max(position, default=0) >= extent.partition_count:
-            raise UnknownPartition(extent.topic, max(position), extent.partition_count)
+        if max(position, default=0) >= len(extent.layout.leaders):
+            raise UnknownPartition(extent.topic, max(position), len(extent.layout.leaders))
         default: Offset = "earliest" if exact else "latest"
         return {index: _within(extent, index, position.get(index, default), exact=exact) for index in extent.ends}
     if position < 0:
@@ -120,6 +119,35 @@ async def _last(cluster: ClusterClient, topic: str, partition: int, position: in
             return await offset_at(link, topic, partition, str(position))
 
     return await cluster.retry(f"find the last messages of {topic}/{partition}").run(attempt)
+
+
+async def ends_of_epoch(
+    cluster: ClusterClient, topic: str, known: Layout, now: Layout | None, timeout_s: float
+) -> dict[int, int] | None:
+    """Up to which offset each partition of `known` is still as it was then (KIP-320). One attempt.
+
+    That is 0 for a partition that the broker has lost, as in a restore. Returns None if the topic was deleted instead.
+    `now` is None if the topic does not exist.
+    """
+    by_leader: dict[Address | None, list[dict[str, int]]] = {}
+    for index in range(len(known.leaders)):
+        leader = now.leader(topic, index) if now is not None and index < len(now.leaders) else None
+        by_leader.setdefault(leader, []).append({"index": index, "epoch": known.epoch})
+    found: list[Any] = []
+    for leader, requested in by_leader.items():
+        request = {"topics": [{"name": topic, "partitions": requested}]}
+        if leader is None:
+            _, answer = await cluster.ask_any(OFFSET_FOR_LEADER_EPOCH, request, timeout_s)
+        else:
+            answer = await cluster.links.ask(leader, OFFSET_FOR_LEADER_EPOCH, request, timeout_s)
+        found += answer.topics[0].partitions
+    is_same = now is not None and now.id == known.id
+    # A broker that remembers the epoch for a topic with another id has seen it being deleted and created again.
+    if not is_same and any(one.code == Code.UNKNOWN_TOPIC_OR_PARTITION or one.epoch == known.epoch for one in found):
+        return None
+    for one in found:
+        check(one.code, f"partition {topic}/{one.index}")
+    return {one.index: max(0, one.offset) for one in found}
 
 
 async def _list_offsets(cluster: ClusterClient, topic: str, partitions: Sequence[int], time_ms: int) -> dict[int, int]:

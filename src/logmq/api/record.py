@@ -110,12 +110,17 @@ class PartitionInfo:
 
 @dataclass(frozen=True, slots=True)
 class TopicInfo:
-    """A topic. `format` is `batch` or `plain`; `settings` is empty for a user who may not see them."""
+    """A topic. `format` is `batch` or `plain`; `settings` is empty for a user who may not see them.
+
+    `loss_epoch` changes when the broker may have lost its newest data, as in a restore. If you store offsets yourself,
+    store it with them: after a change, they may stand for other messages.
+    """
 
     name: str
     format: str
     partitions: list[PartitionInfo]
     settings: dict[str, str]
+    loss_epoch: int = 0
 
 
 @dataclass(frozen=True, slots=True)

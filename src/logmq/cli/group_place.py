@@ -14,6 +14,7 @@ from functools import partial
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.member import GroupMemberClient
+from logmq.api.positions import extent_of
 from logmq.api.settings import TIMEOUT_S
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.address import Address
@@ -102,6 +103,7 @@ class Follower:
         self._server = server
         self._cluster = cluster
         self._group = group
+        self._topic = topic
         self._changes = Changes()
         self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, _CLIENT_ID)
         self._tasks = Tasks()
@@ -111,7 +113,8 @@ class Follower:
     async def join(self, topic_id: bytes) -> None:
         """Join the group, and stay until `leave`. Raises: GroupHasMembers, and the group's other refusals."""
         await self._check_other_members()
-        self._tasks.start(self._stay(topic_id))
+        self._member.read(topic_id)
+        self._tasks.start(self._stay())
         await self._cluster.retry(f"join group {self._group!r}").run(self._joined)
 
     async def commit(self, partition: int, offset: int) -> None:
@@ -119,9 +122,15 @@ class Follower:
 
         async def attempt(timeout_s: float) -> None:
             await self._joined(timeout_s)
-            await self._member.commit({partition: offset}, timeout_s)
+            await self._member.commit({partition: await self._within_log(partition, offset)}, timeout_s)
 
         await self._cluster.retry(f"commit for group {self._group!r}").run(attempt)
+
+    async def _within_log(self, partition: int, offset: int) -> int:
+        """The offset, or the end of the log if that is earlier: a restore expels members and may have shortened it."""
+        if self._member.session == 0:
+            return offset
+        return min(offset, (await extent_of(self._cluster, self._topic, partition)).ends[partition])
 
     async def leave(self) -> None:
         """Leave the group, so that its offsets can be moved at once."""
@@ -138,10 +147,10 @@ class Follower:
         if not self._member.has_joined:
             raise ConnectionLost(str(self._member.retry.error or "the group's coordinator does not answer"))
 
-    async def _stay(self, topic_id: bytes) -> None:
+    async def _stay(self) -> None:
         try:
             async with asyncio.TaskGroup() as both:
-                both.create_task(self._member.stay(topic_id))
+                both.create_task(self._member.stay())
                 both.create_task(self._watch_other_members())
         except* LogMQError as errors:
             self._ended = next(one for one in errors.exceptions if isinstance(one, LogMQError))

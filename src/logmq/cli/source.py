@@ -1,7 +1,7 @@
 """The messages that `logmq consume` reads: of one partition or all, from one position to another.
 
 values only        the text protocol, which is the fastest way and works on every port that has it
-whole records      the Python API
+whole records      the Python API; also values that are followed, as it continues after a restart or a restore
 decoded records    HTTP, since the broker decodes; also whole records, if a cluster's leaders cannot be reached
 """
 
@@ -53,10 +53,11 @@ def from_http(topic: str, partition: int, record: http.Record, *, is_plain: bool
 
 
 class ReadSpan(NamedTuple):
-    """The range to read in each partition."""
+    """The range to read in each partition, and for how long to wait for a broker that is away."""
 
     start: str
     end: str | None
+    retry_s: float
 
     async def of(self, streams: Sequence[Stream], topic: TopicDescription) -> MessageSource:
         """Resolve the range to offsets for these streams. Raises: RequestRefused.
@@ -65,7 +66,7 @@ class ReadSpan(NamedTuple):
         """
         ends = {} if streams[0].follows else {each.index: each.high_watermark for each in topic.partitions}
         if is_offset(self.start) and self.end is None:
-            return MessageSource(streams, topic, ends)
+            return MessageSource(streams, topic, ends, self.retry_s)
         async with HttpLink(streams[0].address, CONNECT_TIMEOUT_S) as link:
             ends |= {
                 each.partition: await http.offset_at(link, each.topic, each.partition, self.end)
@@ -75,7 +76,7 @@ class ReadSpan(NamedTuple):
             if not is_offset(self.start):
                 found = [await http.offset_at(link, each.topic, each.partition, self.start) for each in streams]
                 streams = [replace(each, offset=offset) for each, offset in zip(streams, found, strict=True)]
-        return MessageSource(streams, topic, ends)
+        return MessageSource(streams, topic, ends, self.retry_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +86,7 @@ class MessageSource:
     streams: Sequence[Stream]
     topic: TopicDescription
     ends: Mapping[int, int]
+    retry_s: float
 
     def length(self) -> int | None:
         """How many offsets there are to read, if it is known in advance."""
@@ -101,7 +103,8 @@ class MessageSource:
     async def batches(self) -> AsyncGenerator[Batch, None]:
         """The messages of one stream after the other, or of all as they arrive if they have no end."""
         first = self.streams[0]
-        if isinstance(first, http.RecordStream) and not first.decodes and await self._can_read_from_leaders():
+        suits_api = not first.decodes if isinstance(first, http.RecordStream) else first.follows
+        if suits_api and await self._can_read_from_leaders():
             chosen = self._from_leaders()
         elif first.follows:
             chosen = _merged([self._of_stream(stream) for stream in self.streams])
@@ -140,16 +143,18 @@ class MessageSource:
 
         first, partition = self.streams[0], self._only_partition
         starts: dict[int, Any] = {each.partition: each.offset for each in self.streams}
-        async with AsyncClient(first.address, timeout=CONNECT_TIMEOUT_S) as log:
+        async with AsyncClient(first.address, timeout=self.retry_s) as log:
             topic = log.topic(first.topic)
             reading = (
                 topic.subscribe(start=starts, partition=partition)
                 if first.follows
                 else topic.read(start=starts, until=self.ends, partition=partition)
             )
+            only_payloads = self.topic.format == Format.PLAIN
             try:
                 async for batch in reading.batches(_BATCH_COUNT_MAX):
-                    yield batch[0].partition, batch
+                    messages = [Message(one.offset, one.value) for one in batch] if only_payloads else batch
+                    yield batch[0].partition, messages
             except OffsetOutOfRange as error:  # a refusal, as with the other protocols
                 raise ServerError("OFFSET_OUT_OF_RANGE", str(error)) from None
 

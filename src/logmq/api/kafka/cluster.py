@@ -31,6 +31,8 @@ class Layout(NamedTuple):
 
     id: bytes
     leaders: Sequence[Address | None]
+    epoch: int = 0
+    """The leader epoch, which is the same for all partitions and changes when a single broker restarts."""
 
     def leader(self, topic: str, partition: int) -> Address:
         """The leader of a partition. Raises: RetriableError."""
@@ -74,7 +76,7 @@ class ClusterClient:
             raise ServerError("UNKNOWN_TOPIC", str(UnknownTopic(topic)))
         check(found.code, f"topic {topic!r}")
         partitions = sorted(found.partitions, key=lambda one: one.index)
-        return Layout(found.id, [self._brokers.get(one.leader) for one in partitions])
+        return Layout(found.id, [self._brokers.get(one.leader) for one in partitions], partitions[0].leader_epoch)
 
     async def coordinator(self, kind: int, key: str, timeout_s: float) -> Address:
         """The broker that coordinates a group or a transactional id."""

@@ -37,6 +37,9 @@ class GroupMemberClient:
         self._topic = topic
         self._on_change = on_change
         self._id = str(uuid4())
+        self._topic_id = b""
+        self._assignment: Mapping[bytes, Collection[int]] = {}
+        """The partitions that the group has assigned, by topic id."""
         self.epoch = _JOINING
         self._has_news = asyncio.Event()
         self._may_be_known = False
@@ -58,11 +61,22 @@ class GroupMemberClient:
         self.owned = self.owned.difference(partitions)
         self._has_news.set()
 
-    async def stay(self, topic_id: bytes) -> None:
+    def read(self, topic_id: bytes) -> None:
+        """Set the id of the topic. It changes if the broker has lost the topic and it was created again."""
+        if topic_id != self._topic_id:
+            self._topic_id, self.owned = topic_id, frozenset()
+            self._take_assignment()
+            self._has_news.set()
+
+    def _take_assignment(self) -> None:
+        self.assigned = frozenset(self._assignment.get(self._topic_id, ()))
+        self.owned |= self.assigned
+
+    async def stay(self) -> None:
         """Join, and send heartbeats until cancelled. Raises: errors that retrying cannot cure."""
         while True:
             try:
-                interval_s = await self._heartbeat(topic_id)
+                interval_s = await self._heartbeat()
             except LogMQError as error:
                 self._has_news.set()  # the answer may be lost, and the broker repeats it for a full heartbeat
                 await self.retry.pause(error)
@@ -73,25 +87,25 @@ class GroupMemberClient:
                 async with asyncio.timeout(interval_s):
                     await self._has_news.wait()
 
-    async def _heartbeat(self, topic_id: bytes) -> float:
+    async def _heartbeat(self) -> float:
         """Send one heartbeat; returns the time until the next."""
         request = self._identity() | {"rebalance_timeout_ms": -1}
         if self._has_news.is_set() or not self.has_joined:
-            owned = [{"id": topic_id, "partitions": sorted(self.owned)}] if self.owned else []
+            owned = [{"id": self._topic_id, "partitions": sorted(self.owned)}] if self.owned else []
             request |= {"rebalance_timeout_ms": _FOREVER_MS, "topics": [self._topic], "owned": owned}
         self._has_news.clear()
         self._may_be_known = True
         answer = await self._coordinator.ask(HEARTBEAT, request, self.retry.attempt_s)
         if answer.code in _EXPELLED and self.has_joined:
             self.epoch, self.assigned, self.owned = _JOINING, frozenset(), frozenset()
+            self._assignment = {}
             self.session += 1
             return 0.0
         self._coordinator.check(answer.code, answer.reason)
         self.epoch = answer.member_epoch
         if answer.assignment is not None:
-            topics = answer.assignment.topics
-            self.assigned = frozenset([index for one in topics if one.id == topic_id for index in one.partitions])
-            self.owned |= self.assigned
+            self._assignment = {one.id: one.partitions for one in answer.assignment.topics}
+            self._take_assignment()
         return min(float(answer.interval_ms) / 1000, _INTERVAL_MAX_S)
 
     async def leave(self, timeout_s: float) -> None:

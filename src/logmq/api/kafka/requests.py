@@ -62,7 +62,7 @@ PRODUCE = RequestType(0, 12,
 FETCH = RequestType(1, 13,
     structure(replica=_UNKNOWN, wait_ms=INT32, size_min=always(INT32, 1), size_max=INT32, isolation=_READ_COMMITTED,
         session=always(INT32, 0), session_epoch=_UNKNOWN,
-        topics=array(structure(id=UUID, partitions=array(structure(index=INT32, leader_epoch=_UNKNOWN, offset=INT64,
+        topics=array(structure(id=UUID, partitions=array(structure(index=INT32, leader_epoch=INT32, offset=INT64,
             last_epoch=_UNKNOWN, log_start_offset=always(INT64, -1), size_max=INT32)))),
         forgotten=always(_NUMBERS, []), rack=always(STRING, "")),
     structure(throttle_ms=INT32, code=INT16, session=INT32,
@@ -98,6 +98,12 @@ FIND_COORDINATOR = RequestType(10, 3,
 INIT_PRODUCER_ID = RequestType(22, 4,
     structure(transactional_id=STRING, timeout_ms=INT32, producer_id=always(INT64, -1), epoch=always(INT16, -1)),
     _PRODUCER)
+
+OFFSET_FOR_LEADER_EPOCH = RequestType(23, 4,
+    structure(replica=_UNKNOWN, topics=_by_topic(current_epoch=_UNKNOWN, epoch=INT32)),
+    structure(throttle_ms=INT32,
+        topics=array(structure(name=STRING, partitions=array(structure(code=INT16, index=INT32, epoch=INT32,
+            offset=INT64))))))
 
 END_TXN = RequestType(26, 5, structure(transactional_id=STRING, producer_id=INT64, epoch=INT16, commit=BOOL), _PRODUCER)
 
@@ -136,7 +142,8 @@ class Code(IntEnum):
 _NO_LEADER = ("NOT_LEADER", "its leader is changing")
 _NO_COORDINATOR = ("TRY_AGAIN", "its coordinator is not available")
 _REBALANCING = ("TRY_AGAIN", "the group is rebalancing")
-_ABORTED = ("TRANSACTION_ABORTED", "the transaction took too long and was aborted")
+_ABORTED = ("TRANSACTION_ABORTED", "the transaction was aborted: it took too long, or the broker has lost data")
+_RESTARTED = ("TRY_AGAIN", "the broker has restarted")
 _MEANINGS = {
     2: ("DAMAGED", "its stored data is damaged; see the broker's log"),
     3: ("TRY_AGAIN", "the broker does not know the partition"),
@@ -163,6 +170,8 @@ _MEANINGS = {
     53: ("NOT_AUTHORIZED", "transactions need an ACL: logmq acl add USER write 'transactional_id:logmq-client-*'"),
     56: ("UNAVAILABLE", "the broker cannot use its storage"),
     58: ("AUTHENTICATION_FAILED", "the user or the password is wrong"),
+    74: _RESTARTED,
+    75: _RESTARTED,
     87: ("INVALID_RECORD", "the topic does not accept this message"),
     88: ("TRY_AGAIN", "an open transaction may still change the group's offset"),
     90: _ABORTED,

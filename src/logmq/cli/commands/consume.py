@@ -17,7 +17,7 @@ from logmq.cli.formats import Rendering, rendering_of
 from logmq.cli.group_place import GroupPosition, Stream
 from logmq.cli.interrupts import run
 from logmq.cli.messages import Messages, RawRecord, Stage, grep
-from logmq.cli.options import CountParameter, Position, Separator
+from logmq.cli.options import CountParameter, Position, Quantity, Separator, parse_seconds
 from logmq.cli.source import MessageSource, ReadSpan, from_http
 from logmq.cli.terminal import progress
 from logmq.client.address import Address
@@ -45,6 +45,13 @@ _GARBAGE_THRESHOLD = 100_000
 @click.option("end", "--until", type=Position(), help="Stop before this position, written like --from.")
 @click.option("--count", "-n", type=CountParameter(min=0), help="Stop after this many messages.")
 @click.option("--follow", "-f", is_flag=True, help="Keep running and print new messages as they arrive.")
+@click.option(
+    "retry_ms",
+    "--retry",
+    type=Quantity("duration", parse_seconds, "30s or 10m", minimum=1),
+    default=f"{CONNECT_TIMEOUT_S:g}s",
+    help="How long to wait for a broker that goes away while you follow a topic.",
+)
 @click.option("--group", "-g", metavar="GROUP", help="Resume from this group's offsets, and commit them.")
 @click.option("--key", "-k", metavar="KEY", help="Print only the newest message with this key.")
 @click.option(
@@ -71,6 +78,7 @@ def consume(
     end: str | None,
     count: int | None,
     follow: bool,
+    retry_ms: int,
     group: str | None,
     key: str | None,
     pattern: str | None,
@@ -111,7 +119,7 @@ def consume(
     stream = MessageStream(server, topic, index, offset, read_count, follow, CONNECT_TIMEOUT_S)
     printer = Printer(rendering, decoding, stages, count)
     gc.set_threshold(_GARBAGE_THRESHOLD)
-    run(_consume(stream, ReadSpan(start, end), printer, group, whole_topic=target.index is None))
+    run(_consume(stream, ReadSpan(start, end, retry_ms / 1000), printer, group, whole_topic=target.index is None))
 
 
 async def _newest(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:

@@ -8,7 +8,7 @@ import threading
 import time
 from typing import Any
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -20,6 +20,11 @@ from confluent_kafka.admin import (
 )
 from tests.integration.kafka.drivers import security
 from tests.integration.kafka.drivers.loop import COPIED_PARTITION_COUNT, Concurrent, Membership, fields, serve, to_bytes
+
+_KEEPS_BROKERS = {"reconnect.backoff.max.ms": 500, "metadata.recovery.strategy": "none"}
+"""With `rebootstrap`, its default, librdkafka 2.16 forgets a broker that it cannot reach, and then waits forever for
+the same broker to take the offsets of a transaction."""
+_EXPELLED = (KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID, KafkaError._ASSIGNMENT_LOST)
 
 TIMEOUT_S = 25
 
@@ -61,7 +66,7 @@ class ConfluentDriver(Concurrent):
 
     def transaction(self, topic: str, messages: list[dict[str, Any]], commit: bool, offset: int) -> None:
         if self._transactional is None:
-            self._transactional = Producer({**self._common, "transactional.id": "confluent"})
+            self._transactional = Producer({**self._common, **_KEEPS_BROKERS, "transactional.id": "confluent"})
             self._transactional.init_transactions(TIMEOUT_S)
         producer, reader = self._transactional, Consumer({**self._common, "group.id": "workers"})
         producer.begin_transaction()
@@ -75,9 +80,7 @@ class ConfluentDriver(Concurrent):
             producer.abort_transaction(TIMEOUT_S)
 
     def copy(self, source: str, target: str) -> None:
-        # With `rebootstrap`, its default, librdkafka 2.16 forgets a broker that it cannot reach, and then waits forever
-        # for the same broker to take the offsets of a transaction.
-        common = {**self._common, "reconnect.backoff.max.ms": 500, "metadata.recovery.strategy": "none"}
+        common = {**self._common, **_KEEPS_BROKERS}
         producer = Producer({**common, "transactional.id": "copier"})
         producer.init_transactions(TIMEOUT_S)
         reader = Consumer(
@@ -202,8 +205,12 @@ class ConfluentDriver(Concurrent):
             while not membership.leaving.is_set():
                 messages = consumer.consume(100, 0.05)
                 membership.received += [_fields(message) for message in messages]
-                if messages:
-                    consumer.commit(asynchronous=False)
+                try:
+                    if messages:
+                        consumer.commit(asynchronous=False)
+                except KafkaException as error:
+                    if error.args[0].code() not in _EXPELLED:  # otherwise it joins again
+                        raise
             consumer.close()
         except Exception as error:
             membership.error = f"{type(error).__name__}: {error}"

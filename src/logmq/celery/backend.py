@@ -44,12 +44,13 @@ class _Retentions(dict[str, float]):
     def topic(self, kind: str, lifetime_s: float) -> logmq.Topic[bytes]:
         """A topic that exists and keeps its records for that long. Its retention is never shortened."""
         topic = self._namespace.topic(kind)
-        if self.get(kind, 0) < lifetime_s:
+        if self.get(kind, 0) < lifetime_s or self._namespace.is_check_due(kind):
             wanted = "none" if lifetime_s == math.inf else f"{math.ceil(lifetime_s)}s"
             retention = str(self.describe(kind, wanted).settings["retention.ms"])
             if retention != "none" and parse_duration(retention) < lifetime_s * 1000:
                 self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
-            self[kind] = lifetime_s
+                self.describe(kind)  # the namespace keeps the settings that it last saw
+            self[kind] = max(lifetime_s, self.get(kind, 0))
         return topic
 
     def describe(self, kind: str, retention: str = "1h") -> logmq.TopicInfo:
@@ -158,13 +159,13 @@ class Backend(KeyValueStoreBackend):
         """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         pending = {self.get_key_for_task(id): id for id in task_ids}
-        keys, offsets = list(pending), dict[bytes, int]()
+        keys, newest = list(pending), dict[bytes, logmq.Record[bytes]]()
         with self._namespace.shared(ResultWatcher).watch(keys, self._end_offsets) as arrivals:
             for record in self._records(pending, arrivals, deadline_s, interval or 0.5, on_interval):
                 key = record.raw_key or b""
-                if key not in pending or record.value is None or record.offset <= offsets.get(key, -1):
+                if key not in pending or record.value is None or not _is_newer(record, newest.get(key)):
                     continue
-                offsets[key] = record.offset
+                newest[key] = record
                 meta = self.decode_result(record.value)
                 if on_message is not None:
                     on_message(meta)
@@ -258,6 +259,11 @@ class Backend(KeyValueStoreBackend):
                 raise ChordError(f"Dependency {task_id} raised {cause!r}") from cause
             values.append(value)
         return values
+
+
+def _is_newer(record: logmq.Record[bytes], than: logmq.Record[bytes] | None) -> bool:
+    """Whether a record was stored later. After a restore it may have a lower offset nevertheless."""
+    return than is None or record.offset > than.offset or (record.timestamp_ms or 0) > (than.timestamp_ms or 0)
 
 
 def _chord_error(cause: Exception) -> ChordError:

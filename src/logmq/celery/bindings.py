@@ -51,17 +51,32 @@ class Bindings:
         self._topic = namespace.topic("bindings")
         self._copy: tuple[dict[int, int], dict[Binding, str]] = ({}, {})
         """The end offsets of the topic when it was last read, and its rows."""
+        self._added: dict[Binding, str] = {}
+        """The bindings that this process has asked for, and that it has not seen being removed."""
+        namespace.on_loss.append(self._add_again)
 
     def add(self, binding: Binding, exchange_type: str) -> None:
         """Store a binding, unless it exists."""
         if self.rows().get(binding) != exchange_type:
             self._topic.send(exchange_type.encode(), key=json.dumps(binding))
+        self._added[binding] = exchange_type
+
+    def _add_again(self) -> None:
+        self._copy = {}, {}
+        for binding, exchange_type in list(self._added.items()):
+            self.add(binding, exchange_type)
+
+    def check_for_loss(self) -> None:
+        """From time to time, find out whether the broker has lost data, and then set everything up again."""
+        if self._namespace.is_check_due("bindings"):
+            self.rows()
 
     def remove(self, *, exchange: str | None = None, routing_key: str | None = None, queue: str | None = None) -> None:
         """Remove all bindings that have the given fields."""
         for binding in self.rows():
             if all(wanted in (None, one) for wanted, one in zip((exchange, routing_key, queue), binding, strict=True)):
                 self._topic.send(None, key=json.dumps(binding))
+                self._added.pop(binding, None)
 
     def rows(self) -> dict[Binding, str]:
         """All bindings, each with the type of its exchange."""
@@ -71,6 +86,8 @@ class Bindings:
             latest = {record.key or "": record.value for record in self._topic.read()}
             rows = {Binding(*json.loads(key)): value.decode() for key, value in latest.items() if value is not None}
             self._copy = ends, rows
+            for key in [key for key, value in latest.items() if value is None]:
+                self._added.pop(Binding(*json.loads(key)), None)
         return rows
 
 

@@ -18,10 +18,11 @@ import kombu
 from celery.worker import state
 
 import logmq
+from logmq.celery.bindings import Bindings
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
 from logmq.celery.following import start_thread
 from logmq.celery.messages import incoming, start_now
-from logmq.celery.namespace import Namespace
+from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace
 from logmq.celery.revocations import was_revoked
 
 _DUE = "logmq-job-due"
@@ -150,7 +151,8 @@ class JobTaker:
                 return
 
     def _take(self, count: int, topics: list[str]) -> None:
-        jobs = self._worker.take(count, topics=topics)
+        self._namespace.shared(Bindings).check_for_loss()
+        jobs = self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
         try:
             taken = [self._taken(job) for job in jobs]
         except logmq.LogMQError:

@@ -6,11 +6,13 @@ from contextlib import suppress
 
 import logmq
 from logmq.celery.namespace import Namespace
+from logmq.config.groups import queue_settings
 
 _TOPIC_SETTINGS = {"retention.ms": "1d"}
 """This removes finished tasks only: retention waits for the queue."""
 _ATTEMPTS = 10_000
 """The highest limit there is. Celery counts retries itself, and expects a broker to deliver a task again at once."""
+_DEFAULT_ATTEMPTS = queue_settings({}, kafka_only=False).attempts_max
 
 
 def _missing() -> suppress:
@@ -23,6 +25,7 @@ class DurableQueues:
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
         self._declared: set[str] = set()
+        namespace.on_loss.append(self._declare_again)
 
     def __contains__(self, name: str) -> bool:
         """Whether this process has declared the queue."""
@@ -36,10 +39,19 @@ class DurableQueues:
         """Create the queue if it is missing. Returns the numbers of its ready jobs and of its workers."""
         if (info := self._info(name)) is None:
             self._configure_new_group(name)
+        if info is None or name not in self._declared:
             self._namespace.ensure_topic(self._namespace.topic("queue", name), _TOPIC_SETTINGS)
+        if info is None:
             self._queue(name).create()
         self._declared.add(name)
         return (0, 0) if info is None else (info.ready, len(info.workers))
+
+    def _declare_again(self) -> None:
+        """After a loss of data. A take may have created a queue again already, with the default settings."""
+        for name in list(self._declared):
+            if self._queue(name).settings().max_attempts == _DEFAULT_ATTEMPTS:
+                self._configure(name)
+            self._queue(name).create()
 
     def ensure(self, name: str) -> logmq.Topic[bytes]:
         """The topic of a queue, which is declared unless this process has done that."""
@@ -59,6 +71,7 @@ class DurableQueues:
         if info and ((if_unused and info.workers) or (if_empty and (info.ready or info.delayed or info.running))):
             return False
         self._declared.discard(name)
+        self._namespace.forget_topic(self._namespace.topic("queue", name).name)
         with _missing():
             self._namespace.log.delete_topic(self._namespace.topic("queue", name).name)
         return True
@@ -74,4 +87,7 @@ class DurableQueues:
     def _configure_new_group(self, name: str) -> None:
         """Once the group has a queue, its settings are the operator's."""
         if all(one.group != self._namespace.name for one in self._namespace.log.queues()):
-            self._queue(name).configure(max_attempts=_ATTEMPTS, backoff=0)
+            self._configure(name)
+
+    def _configure(self, name: str) -> None:
+        self._queue(name).configure(max_attempts=_ATTEMPTS, backoff=0)

@@ -52,19 +52,19 @@ class Follower:
                 time.sleep(RETRY_PAUSE_S)
             except logmq.OffsetOutOfRange:
                 _log.warning("messages of topic %s were deleted before they were read", self._topic.name)
-                self._offsets = {}
+                self._offsets, self._subscription = {}, None
             except Exception as error:
-                self.is_stopped = True
+                self.stop()
                 self._listener.on_failure(error)
 
     def _read(self) -> None:
-        with self._topic.subscribe(start=self._offsets or "earliest") as self._subscription:
-            if self.is_stopped:
-                return
+        """Read on. The subscription is kept through outages, as only it can tell whether the broker has lost data."""
+        if self._subscription is None:
+            self._subscription = self._topic.subscribe(start=self._offsets or "earliest")
+        if not self.is_stopped:
             for records in self._subscription.batches():
-                self._offsets[records[-1].partition] = records[-1].next_offset
                 self._listener.on_records(records)
-        self.is_stopped = True
+        self.stop()
 
 
 def start_thread(run: Callable[[], None], name: str) -> threading.Thread:

@@ -9,6 +9,9 @@ shop.revoked               the ids of revoked tasks
 shop.results               results by task id
 shop.chords                the progress of chords
 shop.chord-parts           their finished parts
+
+A process sets these up once. If the broker loses them, as in a restore, the process notices within a few seconds of use
+and sets them up again.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import hashlib
 import os
 import re
 import threading
+import time
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
@@ -25,9 +29,13 @@ import logmq
 T = TypeVar("T")
 
 TIMEOUT_S = 30.0
+CHECK_INTERVAL_S = 5.0
+"""How often a process that uses the broker asks whether it has lost data."""
 _URL = re.compile(r"(logmqs?)://(?:([^/?@:]*)(?::([^/?]*))?@)?([^/?@]*)(/[^?@]*)?(\?.*)?", re.DOTALL)
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,40}")
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
+_DEFAULTS = ("none", "delete")
+"""The retention and the cleanup policy of a topic that a send has created."""
 _PART_SIZE_MAX = 120
 """Leaves room for the prefix, and for the group in the name of the dead-letter topic."""
 
@@ -74,6 +82,13 @@ class Url(NamedTuple):
         return f"{self.scheme}://{login}{self.hosts}{self.path}{self.query}"
 
 
+class _EnsuredTopic(NamedTuple):
+    """How to create a topic again."""
+
+    settings: Mapping[str, str | int]
+    partitions: int | None
+
+
 class Namespace:
     """One client and its state, shared by all of a process's connections and backends with the same URL."""
 
@@ -83,6 +98,11 @@ class Namespace:
         self._topics: dict[str, logmq.Topic[bytes]] = {}
         self._parts: dict[Callable[[Namespace], Any], Any] = {}
         self._lock = threading.RLock()
+        self._ensured: dict[str, _EnsuredTopic] = {}
+        self._loss_epoch: int | None = None
+        self._check_due_s: dict[str, float] = {}
+        self.on_loss: list[Callable[[], None]] = []
+        """What sets up queues and bindings again after the broker has lost data."""
 
     @staticmethod
     def of(url: Url, options: Mapping[str, Any]) -> Namespace:
@@ -112,11 +132,48 @@ class Namespace:
         self, topic: logmq.Topic[bytes], settings: Mapping[str, str | int], partitions: int | None = 1
     ) -> logmq.TopicInfo:
         """Describe a topic, after creating it if it is missing. An existing one keeps its settings."""
+        info = self._describe_or_create(topic.name, _EnsuredTopic(settings, partitions))
+        if self._loss_epoch not in (None, info.loss_epoch):
+            self._set_up_again(info.loss_epoch)
+            info = self.log.describe_topic(topic.name)
+        self._loss_epoch = info.loss_epoch
+        current = {name: info.settings.get(name, value) for name, value in settings.items()}
+        self._ensured[topic.name] = _EnsuredTopic(current, partitions)
+        return info
+
+    def forget_topic(self, name: str) -> None:
+        """Do not create a topic again after a loss of data, since it was deleted."""
+        self._ensured.pop(name, None)
+
+    def is_check_due(self, kind: str) -> bool:
+        """Whether it is time to call `ensure_topic` for this kind of topic again, in order to notice a loss of data."""
+        now_s = time.monotonic()
+        if now_s < self._check_due_s.setdefault(kind, now_s + CHECK_INTERVAL_S):
+            return False
+        self._check_due_s[kind] = now_s + CHECK_INTERVAL_S
+        return True
+
+    def _describe_or_create(self, name: str, wanted: _EnsuredTopic) -> logmq.TopicInfo:
         try:
-            return self.log.describe_topic(topic.name)
+            return self.log.describe_topic(name)
         except logmq.UnknownTopic:
-            self.log.create_topic(topic.name, partitions, settings, exist_ok=True)
-            return self.log.describe_topic(topic.name)
+            self.log.create_topic(name, wanted.partitions, wanted.settings, exist_ok=True)
+            return self.log.describe_topic(name)
+
+    def _set_up_again(self, loss_epoch: int) -> None:
+        """Restore the topics with the settings that they last had: a send may have created one with the defaults."""
+        known, self._loss_epoch = self._loss_epoch, loss_epoch  # first, as the callbacks ensure topics too
+        try:
+            for name, wanted in list(self._ensured.items()):
+                actual = self._describe_or_create(name, wanted).settings
+                unset = {key: value for key, value in wanted.settings.items() if actual.get(key) in _DEFAULTS}
+                if any(actual[key] != value for key, value in unset.items()):
+                    self.log.alter_topic(name, settings=unset)
+            for set_up in self.on_loss:
+                set_up()
+        except BaseException:
+            self._loss_epoch = known
+            raise
 
 
 def end_offsets(topic: logmq.TopicInfo) -> dict[int, int]:

@@ -48,6 +48,7 @@ class Publisher:
         if exchange and message.is_transient:
             self._send_later(message.body, headers, exchange, routing_key)
             return
+        self._namespace.shared(Bindings).check_for_loss()
         if exchange.endswith(".pidbox"):
             store_revocation(self._namespace, message)
         if exchange:

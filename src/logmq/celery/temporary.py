@@ -10,6 +10,8 @@ import re
 import threading
 from collections import deque
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import logmq
 from logmq.celery.bindings import matches
@@ -38,13 +40,18 @@ def ensure_exchange_topic(namespace: Namespace, exchange: str) -> logmq.TopicInf
 class _Source:
     """The messages that one exchange has for one queue."""
 
-    def __init__(self, queue: TemporaryQueue, topic: logmq.Topic[bytes], offsets: dict[int, int]) -> None:
+    def __init__(self, queue: TemporaryQueue, namespace: Namespace, exchange: str) -> None:
         self.bindings: frozenset[tuple[str, str]] = frozenset()
         """Pairs of the exchange's type and a routing key."""
         self._queue = queue
-        self._topic = topic
-        self._offsets = offsets
+        self._topic = namespace.topic("exchange", exchange)
+        self._describe = partial(ensure_exchange_topic, namespace, exchange)
+        info = self._describe()
+        self._offsets, self._loss_epoch = end_offsets(info), info.loss_epoch
+        self._reached = datetime.now(UTC)
+        """The time of the last record, from which to continue if the broker has lost data and reuses offsets."""
         self._follower: Follower | None = None
+        self._catching_up = threading.Lock()
 
     def follow(self) -> None:
         if self._follower is None or self._follower.is_stopped:
@@ -55,16 +62,24 @@ class _Source:
             self._follower.stop()
 
     def catch_up(self) -> None:
-        """Read until the queue has a message, or the topic has no more."""
-        try:
-            subscription = self._topic.read(start=dict(self._offsets))
-        except logmq.OffsetOutOfRange:  # retention has deleted the oldest
-            subscription = self._topic.read()
-        with subscription:
+        """Read until the queue has a message, or the topic has no more, unless a follower is reading already."""
+        if self._follower is not None and not self._follower.is_stopped:
+            return
+        with self._catching_up, self._unread() as subscription:
             for records in subscription.batches():
                 self._add(records)
                 if self._queue.ready:
                     break
+
+    def _unread(self) -> logmq.Subscription[bytes]:
+        if (info := self._describe()).loss_epoch != self._loss_epoch:
+            since = self._topic.read(start=self._reached + timedelta(milliseconds=1))
+            self._offsets, self._loss_epoch = end_offsets(info), info.loss_epoch
+            return since
+        try:
+            return self._topic.read(start=dict(self._offsets))
+        except logmq.OffsetOutOfRange:  # retention has deleted the oldest
+            return self._topic.read()
 
     def on_records(self, records: list[logmq.Record[bytes]]) -> None:
         self._add(records)
@@ -79,10 +94,11 @@ class _Source:
     def _add(self, records: list[logmq.Record[bytes]]) -> None:
         with self._queue.changed:
             for record in records:
-                if record.offset >= self._offsets.get(record.partition, 0):  # both ways of reading may see it
-                    self._offsets[record.partition] = record.next_offset
-                    if any(matches(kind, pattern, record.key or "") for kind, pattern in self.bindings):
-                        self._queue.ready.append(record)
+                if any(matches(kind, pattern, record.key or "") for kind, pattern in self.bindings):
+                    self._queue.ready.append(record)
+                self._offsets[record.partition] = record.next_offset
+            if records:
+                self._reached = records[-1].timestamp or self._reached
 
 
 class TemporaryQueue:
@@ -100,8 +116,7 @@ class TemporaryQueue:
     def bind(self, exchange: str, exchange_type: str, routing_key: str) -> None:
         """Get the matching messages of an exchange from now on."""
         if exchange not in self._sources:
-            offsets = end_offsets(ensure_exchange_topic(self._namespace, exchange))
-            self._sources.setdefault(exchange, _Source(self, self._namespace.topic("exchange", exchange), offsets))
+            self._sources.setdefault(exchange, _Source(self, self._namespace, exchange))
         self._sources[exchange].bindings |= {(exchange_type, routing_key)}
         if self.consumers:
             self._sources[exchange].follow()

@@ -124,7 +124,7 @@ class TopicSettings(Struct, frozen=True):
         return min(age_ms, max(self.retention_ms // RETAINED_SEGMENTS, RETAINED_SEGMENT_AGE_MIN_MS))
 
 
-_FORMAT_FACTS = ("format_is_open", "new_log_ids", "first_log_id", "has_byte_offsets")
+_FORMAT_FACTS = ("format_is_open", "new_log_ids", "first_log_id", "has_byte_offsets", "is_found")
 
 
 class TopicMetadata(Struct, frozen=True):
@@ -149,6 +149,8 @@ class TopicMetadata(Struct, frozen=True):
     """After a conversion: the id that its first log had before."""
     has_byte_offsets: bool = False
     """Whether it had messages when it was converted. They kept their offsets, which count bytes."""
+    is_found: bool = False
+    """Whether Meta learned of it from its files. It has then had another id before, which other files may still use."""
 
     @property
     def id(self) -> int:
@@ -156,7 +158,7 @@ class TopicMetadata(Struct, frozen=True):
         return self.first_log_id or self.log_ids[0]
 
     def format_facts(self) -> dict[str, Any]:
-        """The fields on the history of its format that are set, to be stored as JSON."""
+        """The fields on its history that are set, to be stored as JSON."""
         return {name: value for name in _FORMAT_FACTS if (value := getattr(self, name))}
 
     def with_format_facts(self, facts: Mapping[str, Any]) -> TopicMetadata:

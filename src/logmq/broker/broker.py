@@ -222,8 +222,8 @@ class BrokerCore:
         """Delete a topic, its records, its queues and the offsets committed for it. Raises: as `Topics.drop`."""
         await self.topics.drop(name)
         await self.group_admin.forget_topic(name)
-        if self.queue_registry.of_topic(name):
-            await self.queues.tidy()
+        if len(self.queue_registry):
+            await self.queues.tidy(name)
 
     # -- records -----------------------------------------------------------------------------------------------------
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from logmq.metrics import ClusterMetrics
+from logmq.model import TopicPartition
 
 
 class LogStatistics(Struct, frozen=True):
@@ -115,6 +116,8 @@ class RecoveryStatistics(Struct, frozen=True):
     """Bytes of records that only the logs had."""
     set_aside_bytes: int = 0
     """Bytes that this start and earlier ones have set aside in `.torn` files."""
+    unreadable: tuple[tuple[TopicPartition, int, int], ...] = ()
+    """The `damaged_ranges`, each with its partition, its first offset and its end."""
 
     @property
     def clean(self) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from logmq.broker.groups.offsets import check_group_name
@@ -51,6 +51,8 @@ class GroupSettings:
         self._by_group: dict[str, dict[str, Any]] = {}
         self.version = 0
         """Grows with every change."""
+        self.on_altered: Callable[[str], Awaitable[None]] | None = None
+        """Awaited with the name of a group after `alter` has stored its settings."""
         self._changing = asyncio.Lock()
 
     async def reload(self) -> None:
@@ -99,10 +101,19 @@ class GroupSettings:
         Raises: as `check`, and DiskFull, Unavailable.
         """
         async with self._changing:
-            values = self.check(group, changes)
-            await self._meta.change_entries(KIND, {group: json.dumps(values) if values else None})
-            self.version += 1
-            if values:
-                self._by_group[group] = values
-            else:
-                self._by_group.pop(group, None)
+            await self._store(group, self.check(group, changes))
+        if self.on_altered is not None:
+            await self.on_altered(group)
+
+    async def restore(self, group: str, values: Mapping[str, Any]) -> None:
+        """Replace a group's settings by a copy of what `own` once returned. Raises: DiskFull, Unavailable."""
+        async with self._changing:
+            await self._store(group, dict(values))
+
+    async def _store(self, group: str, values: dict[str, Any]) -> None:
+        await self._meta.change_entries(KIND, {group: json.dumps(values) if values else None})
+        self.version += 1
+        if values:
+            self._by_group[group] = values
+        else:
+            self._by_group.pop(group, None)

@@ -262,9 +262,10 @@ class QueueCoordinator:
             await self.log.flush()
             await self._register(state, kafka_only=self._registry.of_group(group)[name].kafka_only)
 
-    async def tidy(self) -> None:
-        """Delete the queues of deleted topics, and do each queue's periodic work. To be called every second or so."""
-        async for key in in_turns(list(self._queues)):
+    async def tidy(self, topic: str | None) -> None:
+        """See `Queues.tidy`. To be called every second or so."""
+        keys = [key for key, served in self._queues.items() if topic is None or served.queue.state.uses(topic)]
+        async for key in in_turns(keys):
             with suppress(LogMQError):  # the next round tries again
                 await self._forget_if_stale(*key)
                 served = self.find(*key)

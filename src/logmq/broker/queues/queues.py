@@ -353,10 +353,10 @@ class Queues:
 
     # -- in the background -------------------------------------------------------------------------------------------
 
-    async def tidy(self) -> None:
-        """Do the periodic work of the queues here, which includes deleting those of deleted topics."""
+    async def tidy(self, topic: str | None = None) -> None:
+        """Do the periodic work of the queues here, or of those that use a topic. It deletes those of deleted topics."""
         for coordinator in self.coordinators.all().values():
-            await coordinator.tidy()
+            await coordinator.tidy(topic)
 
     async def _tidy_forever(self) -> None:
         while True:

@@ -270,6 +270,10 @@ class QueueState:
         """The locks that hold jobs, in all partitions."""
         return [lock for jobs in self.partitions.values() for lock in jobs.locks()]
 
+    def uses(self, topic: str) -> bool:
+        """Whether its jobs or any of its dead letters are in this topic."""
+        return topic == self.topic or any(one.topic == topic for jobs in self.partitions.values() for one in jobs.dead)
+
     def is_moving(self, index: int, offset: int) -> bool:
         """Whether a job is in the batch that is on its way to the dead-letter topic."""
         return self.move is not None and self.move.partition == index and offset in self.move.offsets

@@ -204,9 +204,15 @@ class SqliteMeta:
         return topic
 
     async def create_topic(
-        self, name: str, format: Format | None, partition_count: int, overrides: Mapping[str, SettingValue]
+        self,
+        name: str,
+        format: Format | None,
+        partition_count: int,
+        overrides: Mapping[str, SettingValue],
+        *,
+        is_found: bool = False,
     ) -> TopicMetadata:
-        """See `Meta.create_topic`."""
+        """See `Meta.create_topic` and `TopicMetadata.is_found`."""
 
         def create() -> TopicMetadata:
             self._check_case(name)
@@ -218,7 +224,7 @@ class SqliteMeta:
             except sqlite3.IntegrityError:
                 raise TopicExists(name) from None
             self._insert_logs(name, range(partition_count))
-            return self._store_facts(replace(self._topic(name), format_is_open=format is None))
+            return self._store_facts(replace(self._topic(name), format_is_open=format is None, is_found=is_found))
 
         return await self._run(create, grows=True)
 

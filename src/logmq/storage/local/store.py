@@ -550,4 +550,7 @@ def _recovery_statistics(report: RecoveryReport, seconds: float) -> RecoveryStat
         repaired_indexes=len(report.repaired_indexes),
         found_bytes=sum(report.found_bytes.values()),
         set_aside_bytes=sum([*report.torn_files.values(), *report.set_aside.values()]),
+        unreadable=tuple(
+            [(one.partition, one.first_offset, one.next_offset) for one in report.damaged + report.missing]
+        ),
     )

@@ -89,8 +89,9 @@ async def _add(
     """Enter a topic with the ids that its logs had, so that it still fits when the old `meta.sqlite` is put back."""
     log_ids = tuple([found.log_ids.get(index, 0) for index in range(max(found.log_ids) + 1)])
     if 0 in log_ids or len({*log_ids}) < len(log_ids) or taken.intersection(log_ids):
-        return await meta.create_topic(found.name, format, len(log_ids), {})
-    return await meta.import_topic(TopicMetadata(found.name, format, log_ids, {}, topic_settings(config, {}), now_ms))
+        return await meta.create_topic(found.name, format, len(log_ids), {}, is_found=True)
+    settings = topic_settings(config, {})
+    return await meta.import_topic(TopicMetadata(found.name, format, log_ids, {}, settings, now_ms, is_found=True))
 
 
 def _converted_since(files: Files, topics: Iterable[TopicMetadata]) -> list[TopicMetadata]:

@@ -24,7 +24,7 @@ from logmq.api.tasks import Changes, Tasks
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, records_of
 from logmq.client.errors import TimedOut, refusal_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownTopic
-from logmq.protocols.kafka.job_messages import JobsRequest
+from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.records import batches
 from logmq.records.records import BatchRecord
 
@@ -111,6 +111,8 @@ class JobWorker:
         self._changes = Changes()
         self._lock_s = _NEVER
         self._known_topics: set[str] = set()
+        self._loss_count = links.loss_count
+        """That of the links when the topics were last known to exist."""
         self._has_connected = self._is_interrupted = self._is_prefetching = False
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
@@ -197,7 +199,10 @@ class JobWorker:
             response = await self._links.ask(JobsRequest(self.plan.group, [], request), timeout_s, stop)
         except UnknownTopic:
             self._known_topics.clear()
-            raise
+            if self._loss_count == self._links.loss_count:
+                raise  # it was deleted
+            response = JobsResponse()  # the broker may have lost it, so the next request creates it again
+        self._loss_count = self._links.loss_count
         return response.taken
 
     def _hold(self, taken: list[Taken]) -> list[Hold]:

@@ -14,6 +14,7 @@ import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
+from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.errors import LogMQError
@@ -32,6 +33,8 @@ class JobLinks:
     """Belongs to the event loop's thread."""
 
     def __init__(self, cluster: ClusterClient) -> None:
+        self.loss_count = 0
+        """Grows whenever a connection fails. The broker may have been replaced by one with less data since."""
         self._cluster = cluster
         self._idle: dict[Address, list[KafkaLink]] = {}
         self._coordinators: dict[str, Address] = {}
@@ -45,7 +48,8 @@ class JobLinks:
                 return await self._ask(address, request, timeout_s, stop)
             with self._cluster.any_broker() as address:
                 return await self._ask(address, request, timeout_s, stop)
-        except LogMQError:
+        except LogMQError as error:
+            self.loss_count += is_transient(error)
             self._coordinators.pop(request.group, None)
             raise
 
@@ -77,6 +81,7 @@ class JobLinks:
         while idle:
             if (link := idle.pop()).is_open:
                 return link
+            self.loss_count += 1
         return None
 
 

@@ -81,6 +81,9 @@ QUEUE_WRITE_DELAY_S = 0.05
 QUEUE_RETRY_S = 1.0
 """Time after which a queue tries again to store its state or to read its topic."""
 
+QUEUE_RECHECK_S = 30.0
+"""Time after which a queue checks whether a damaged range of its topic has become readable. Each takes one read."""
+
 JOBS_TAKEN_MAX = 10_000
 JOBS_TAKEN_SIZE = 8 * MIB
 """Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""

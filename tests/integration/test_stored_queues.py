@@ -28,6 +28,17 @@ def test_stored_queues_open_whole(directory: Path, lost: str) -> None:
         stored_queue.check(broker)
 
 
+def test_stored_queues_open_from_their_logs_alone(directory: Path) -> None:
+    """Their topics have new ids then, which they report once."""
+    for file in directory.iterdir():
+        if file.suffix != ".log":
+            file.unlink()
+    with BrokerProcess(directory) as broker:
+        assert "meta.sqlite was lost" in stored_queue.get(broker.port, "/groups/mailers/queues/emails")["problems"][0]
+    with BrokerProcess(directory) as broker:
+        stored_queue.check(broker)
+
+
 def test_a_queue_without_its_state_repeats_its_jobs(directory: Path) -> None:
     """It says so, and a job that is not due yet still waits."""
     BrokerProcess(directory).stop()

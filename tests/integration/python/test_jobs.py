@@ -202,7 +202,7 @@ def test_a_deleted_topic_ends_the_loop_with_an_error(log: Any, name: str) -> Non
     jobs = topic.jobs(name)
     job = next(jobs)
     log.delete_topic(name)
-    with pytest.raises((logmq.UnknownTopic, logmq.UnknownGroup)):
+    with pytest.raises(logmq.LockLost):
         job.done()
     with pytest.raises(logmq.UnknownTopic):
         next(jobs)

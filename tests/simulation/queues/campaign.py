@@ -22,10 +22,11 @@ from logmq.errors import LogMQError
 from logmq.model import QUEUES_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore, specs_of
 from logmq.storage.local.meta import SqliteMeta, finish_drops
+from logmq.storage.local.recovery.found_topics import find_topics
 from logmq.storage.local.store import LocalStore
 from logmq.testing.faults import Faults, with_faults
 
-LOSSES = ("flipped bit", "missing file", "empty log", "missing entry")
+LOSSES = ("flipped bit", "missing file", "empty log", "missing entry", "logs alone")
 """The ways in which the stored state of a queue is harmed."""
 
 _CONFIG = Config(retention_check_interval_ms=1000, checkpoint_interval_ms=3000)
@@ -75,6 +76,8 @@ class _Machine:
         await finish_drops(meta, self._disk)
         if number == _LIFE_COUNT // 2 and self._loss is not None:
             await self._harm(meta)
+            if self._loss == "logs alone":
+                meta = await self._replace(meta)
         store = await self._open(meta)
         self._broker = await BrokerCore.start(meta, with_faults(store, faults), _CONFIG, self.clock)
         if not number:
@@ -122,7 +125,19 @@ class _Machine:
             self._disk.unlink(last)
         elif self._loss == "missing entry":
             await meta.change_entries("queue", {f"{GROUP} {TOPIC}": None})
-        self.clients.history.lost_state = self._loss != "missing entry"
+        elif self._loss == "logs alone":
+            for name in [name for name in sizes if not name.endswith(".log")]:
+                self._disk.unlink(name)
+        self.clients.history.lost_state = self._loss not in {"missing entry", "logs alone"}
+
+    async def _replace(self, meta: SqliteMeta) -> SqliteMeta:
+        """A Meta that knows only what the logs tell."""
+        await meta.close()
+        self._directory /= "new"
+        self._directory.mkdir()
+        meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), self.clock)
+        await find_topics(meta, self._disk, _CONFIG, self.clock.now_ms())
+        return meta
 
 
 def _base(name: str) -> int:

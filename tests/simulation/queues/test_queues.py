@@ -32,7 +32,7 @@ def test_power_cuts_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed
 
 @pytest.mark.parametrize("seed", more_at_length(len(LOSSES), 120))
 def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> None:
-    """And it is reported. If only the queue's entry in Meta is lost, nothing is repeated either."""
+    """And it is reported. If only Meta or the queue's entry in it is lost, nothing is repeated either."""
     history, problems = run_single(seed, tmp_path, LOSSES[seed % len(LOSSES)])
     assert history.anomalies() == []
     assert any("may run again" in problem for problem in problems) == history.lost_state

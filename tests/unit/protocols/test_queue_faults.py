@@ -97,7 +97,7 @@ async def test_a_recreated_topic_starts_a_new_queue(http: HttpStage, worker: Htt
     await send(http, "old")
     (old,) = await worker.take()
     await http.client.delete("/topics/emails")
-    assert await worker.tell("done", old) in {"UNKNOWN_TOPIC", "UNKNOWN_GROUP"}
+    assert await worker.tell("done", old) == "LOCK_LOST"
     await send(http, "new")
     assert ([job.value for job in await worker.take()], await worker.tell("done", old)) == (["new"], "LOCK_LOST")
 

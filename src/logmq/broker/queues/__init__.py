@@ -12,12 +12,15 @@ only offsets; the messages stay in their topic, and are read when a worker takes
     queues.py        the operations, which work on any broker of a cluster
     registry.py      which queues exist, kept in Meta
     coordinator.py   the queues of one partition of the internal topic: loading, creating, long polls
+    recovery.py      fits a loaded queue to a topic and a Meta that may be lost, older or newer
     served.py        a queue with its intake and its dead letters; from ready jobs to a response
     queue.py         one queue at work: locks, acknowledgements, back-off, timers
     intake.py        reads new messages into a queue: due times and duplicates
     reading.py       reads the messages of jobs
+    damage.py        keeps the jobs whose messages cannot be read
     key_order.py     one job at a time for each key
     dead_letters.py  moves failed jobs to the dead-letter topic, exactly once
+    letter_lookup.py finds the dead letter of a job again
     admin.py         reports, lists, retries and cancels jobs
     state.py         the durable state and its changes, without I/O
     job_list.py      millions of jobs in little memory

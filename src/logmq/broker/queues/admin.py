@@ -15,7 +15,7 @@ from logmq.broker.queues.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.served import ServedQueue
-from logmq.broker.queues.state import Buried, Destination, PartitionState, Purged, Requeued, Scanned
+from logmq.broker.queues.state import Buried, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
 from logmq.model import TopicMetadata
@@ -26,6 +26,8 @@ _JOBS_PER_STEP = 2_000
 
 async def bring_up_to_date(served: ServedQueue) -> None:
     """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable."""
+    if served.queue.awaits_topic:
+        return
     await served.intake.read_ahead()
     await served.dead_letters.forget_deleted()
     served.queue.advance()
@@ -34,6 +36,7 @@ async def bring_up_to_date(served: ServedQueue) -> None:
         served.queue.topic()
         served.queue.advance()
     served.intake.tidy()
+    served.dead_letters.lookup.report()
 
 
 # -- reports -----------------------------------------------------------------------------------------------------------
@@ -41,16 +44,17 @@ async def bring_up_to_date(served: ServedQueue) -> None:
 
 def report(served: ServedQueue) -> QueueReport:
     """The queue as it is known now. Raises: UnknownTopic."""
-    queue, topic = served.queue, served.queue.topic()
-    partitions = [queue.state.partitions[index] for index in range(topic.partition_count)]
-    unread = [served.intake.unread_count(topic, index) for index in range(topic.partition_count)]
+    queue, topic = served.queue, None if served.queue.awaits_topic else served.queue.topic()
+    indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
+    partitions = [queue.state.partitions[index] for index in indexes]
+    unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
     blocked_ms = [entry[1] for jobs in partitions for entry in islice(jobs.blocked.entries(), 1)]
     oldest_ms = min([jobs.ready.lowest_value() for jobs in partitions] + blocked_ms)
     due_ms = min([jobs.delayed.lowest_value() for jobs in partitions])
     return QueueReport(
         group=queue.state.group,
-        topic=topic.name,
-        ready=sum([jobs.ready.count + jobs.blocked.count for jobs in partitions]) + sum(unread),
+        topic=queue.state.topic,
+        ready=sum([due.count for jobs in partitions for due in jobs.due]) + sum(unread),
         delayed=sum([jobs.delayed.count for jobs in partitions]),
         running=sum([len(jobs.running) for jobs in partitions]),
         dead=sum([jobs.dead_count for jobs in partitions]),
@@ -63,7 +67,7 @@ def report(served: ServedQueue) -> QueueReport:
         ],
         workers=_workers(queue),
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
-        problems=[*queue.problems.values(), *_held_retention(queue, topic, oldest_ms)],
+        problems=[*queue.problems.values(), *(() if topic is None else _held_retention(queue, topic, oldest_ms))],
     )
 
 
@@ -88,64 +92,59 @@ def _held_retention(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[
 
 # -- listing -----------------------------------------------------------------------------------------------------------
 
-_Listed = tuple[JobReport, tuple[Destination, int] | None]
-"""A job without its message, and the place of its dead letter."""
-
 
 async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, count_max: int) -> list[JobReport]:
     """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable."""
     await bring_up_to_date(served)
     first, start = (0, 0) if after is None else (after.partition, after.offset + 1)
-    listed: list[_Listed] = []
+    listed: list[JobReport] = []
     for index in range(first, served.queue.topic().partition_count):
         listed += islice(_in_state(served, index, state, start if index == first else 0), count_max - len(listed))
     reports, size = [], 0
-    for job, place in listed:
-        reports.append(await _with_message(served, job, place))
+    for job in listed:
+        reports.append(await _with_message(served, job))
         size += 0 if reports[-1].record is None else size_of(reports[-1].record)
         if size >= JOBS_LISTED_SIZE_MAX:
             break
     return reports
 
 
-def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[_Listed]:
+def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[JobReport]:
+    """The jobs from an offset on, without their messages."""
     queue, jobs = served.queue, served.queue.state.partitions[index]
     if state is JobState.DEAD:
-        yield from merge(_failed(jobs, index, start), _buried(served, index, start), key=lambda listed: listed[0].id)
+        yield from merge(_failed(jobs, index, start), _buried(jobs, index, start), key=lambda job: job.id)
     elif state is JobState.RUNNING:
         now_ms, now_s = queue.context.clock.now_ms(), queue.context.clock.monotonic()
         for offset in sorted([offset for offset in jobs.running if offset >= start]):
             id, lock = JobId(index, offset), jobs.running[offset]
             worker = lock.workers.get(offset, lock.worker)
             expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.errors.get(id, "")
-            yield (
-                JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms),
-                None,
-            )
+            yield JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms)
     else:
-        lists = [jobs.delayed] if state is JobState.DELAYED else [jobs.ready, jobs.blocked]
+        lists = (jobs.delayed,) if state is JobState.DELAYED else jobs.due
         for offset, time_ms, attempts in merge(*[one.entries(start) for one in lists]):
             id = JobId(index, offset)
-            yield JobReport(id, state, attempts, time_ms, error=queue.errors.get(id, "") if attempts else ""), None
+            yield JobReport(id, state, attempts, time_ms, error=queue.errors.get(id, "") if attempts else "")
 
 
-def _failed(jobs: PartitionState, index: int, start: int) -> Iterator[_Listed]:
+def _failed(jobs: PartitionState, index: int, start: int) -> Iterator[JobReport]:
     for offset, failure in sorted(jobs.failed.items()):
         if offset >= start:
-            yield (
-                JobReport(JobId(index, offset), JobState.DEAD, failure.attempts, failure.time_ms, error=failure.reason),
-                None,
+            yield JobReport(
+                JobId(index, offset), JobState.DEAD, failure.attempts, failure.time_ms, error=failure.reason
             )
 
 
-def _buried(served: ServedQueue, index: int, start: int) -> Iterator[_Listed]:
-    for (offset, at, attempts), destination in merge(*served.dead_letters.entries(index, start)):
-        yield JobReport(JobId(index, offset), JobState.DEAD, attempts, None), (destination, at)
+def _buried(jobs: PartitionState, index: int, start: int) -> Iterator[JobReport]:
+    for offset, _, attempts in merge(*[dead.entries(start) for dead in jobs.dead.values()]):
+        yield JobReport(JobId(index, offset), JobState.DEAD, attempts, None)
 
 
-async def _with_message(served: ServedQueue, job: JobReport, place: tuple[Destination, int] | None) -> JobReport:
+async def _with_message(served: ServedQueue, job: JobReport) -> JobReport:
     index, offset = job.id
-    letter = None if place is None else await served.dead_letters.letter_at(*place)
+    is_buried = job.state is JobState.DEAD and job.time_ms is None
+    letter = await served.dead_letters.lookup.letter_of(job.id) if is_buried else None
     if letter is None:
         return replace(job, record=(await served.dead_letters.messages(index, [offset]))[offset])
     error = (dict(letter.headers).get(REASON_HEADER) or b"").decode(errors="replace")
@@ -246,7 +245,7 @@ def _all_in(queue: Queue, states: Collection[JobState]) -> Iterator[tuple[int, l
     """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
     for index, jobs in list(queue.state.partitions.items()):
         lists: list[JobList] = []
-        lists += [jobs.ready, jobs.blocked] if JobState.READY in states else []
+        lists += jobs.due if JobState.READY in states else []
         lists += [jobs.delayed] if JobState.DELAYED in states else []
         lists += jobs.dead.values() if JobState.DEAD in states else []
         start = 0
@@ -262,7 +261,7 @@ def _named(queue: Queue, ids: list[JobId], states: Collection[JobState], action:
     named: dict[int, list[int]] = {}
     for id in sorted(set(ids)):
         job, jobs = f"job {id} of topic {queue.state.topic}", queue.state.partitions.get(id.partition)
-        if jobs is None or not 0 <= id.offset < jobs.cursor:
+        if jobs is None or not jobs.has_read(id.offset):
             raise UnknownJob(f"there is no {job}")
         if (state := jobs.state_of(id.offset)) is None:
             raise JobFinished(job)

@@ -1,23 +1,26 @@
 """The queues in one partition of `__share_group_state`: loading, creating and deleting them, and serving workers.
 
 A queue is stored in the log before it is registered, and unregistered before it is removed from the log. So a queue
-that is only in the log was interrupted halfway, and one that is only in the registry has lost its state.
+that is only in the log was interrupted halfway or has outlived Meta, and one that is only in the registry has lost its
+state. The queue of a deleted topic leaves the log first, since only its entry proves that the topic was deleted.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from logmq.broker.groups.reports import SHARE
-from logmq.broker.queues.jobs import Ack, Taken, TakeRequest
+from logmq.broker.queues import admin
+from logmq.broker.queues.jobs import Ack, JobId, JobState, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue, QueueContext
+from logmq.broker.queues.recovery import Recovery, restore_settings
 from logmq.broker.queues.registry import Registration
 from logmq.broker.queues.served import Handout, ServedQueue
-from logmq.broker.queues.state import Created, Deleted, QueueState, Sought
+from logmq.broker.queues.state import Created, Deleted, QueueState, Scanned, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
 from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
 from logmq.errors import (
@@ -35,6 +38,9 @@ from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 from logmq.turns import in_turns, uninterrupted
+
+_LETTERS_INTERVAL_S = 10.0
+"""How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
 
 
 class QueueCoordinator:
@@ -58,20 +64,45 @@ class QueueCoordinator:
     async def start(self, registered: Mapping[tuple[str, str], Registration]) -> None:
         """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
         states = {(state.group, state.topic): state for state in self.log.queues.values()}
-        for key in sorted({*states, *registered}):
-            state, registration = states.get(key), registered.get(key)
-            is_lost = registration is not None and (state is None or state.version < registration.version)
-            if registration is not None and is_lost:
-                state = await self._start_again(*key, state, registration)
-            assert state is not None
-            if registration is None or registration.version != state.version:
-                await self._register(state, kafka_only=registration is not None and registration.kafka_only)
-            served = self._queues[key] = ServedQueue(Queue(state, self.log, self._context))
-            if is_lost or self.log.damage is not None:
-                cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
-                served.queue.report_problem("state", f"finished jobs may run again: the queue's stored state {cause}")
-            async with served.intake.lock, served.dead_letters.lock:
-                await served.intake.check_ends()
+        restored = await restore_settings(self._context, states.values(), registered) if self._broker.alone else ()
+        queues = [await self._load(key, states.get(key), registered.get(key)) for key in sorted({*states, *registered})]
+        for state, recovery in queues:  # only now, as the defaults of a group depend on all its entries
+            queue = Queue(state, self.log, self._context)
+            queue.awaits_topic, queue.counters.lost = recovery.awaits_topic, recovery.lost_count
+            for kind, problem in recovery.problems.items():
+                queue.report_problem(kind, problem)
+            if state.group in restored:
+                problem = "meta.sqlite did not have the group's latest settings; they were restored from the queue"
+                queue.report_problem("settings", problem)
+            served = self._queues[state.group, state.topic] = ServedQueue(queue)
+            if self._broker.alone:
+                async with served.dead_letters.lock:
+                    with suppress(LogMQError):
+                        await served.dead_letters.recover()
+                with suppress(LogMQError):  # `tidy` tries again
+                    await self._update_entry(served)
+
+    async def _load(
+        self, key: tuple[str, str], state: QueueState | None, entry: Registration | None
+    ) -> tuple[QueueState, Recovery]:
+        """Make the state of a queue, its entry and its topic agree."""
+        is_lost = entry is not None and (state is None or state.version < entry.version)
+        if entry is not None and is_lost:
+            state = await self._start_again(*key, state, entry)
+        assert state is not None
+        recovery, version = Recovery(state, self.log, self._context), state.version
+        if is_lost or self.log.damage is not None:
+            cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
+            recovery.problems["state"] = f"finished jobs may run again: the queue's stored state {cause}"
+        await recovery.run(entry, self._next_version(version))
+        if state.version != version:  # before new messages get the offsets from which a cursor has moved back
+            with suppress(LogMQError):  # then the entry is newer than the stored state, which repeats jobs
+                await self.log.flush()
+        topic_id = 0 if recovery.awaits_topic else state.topic_id
+        if entry is None or (entry.version, entry.topic_id) != (state.version, topic_id):
+            sources = [one.kafka_only for one in (entry, state.settings) if one is not None]
+            await self._register(state, kafka_only=bool(sources) and all(sources), awaits_topic=recovery.awaits_topic)
+        return state, recovery
 
     async def _start_again(
         self, group: str, topic: str, old: QueueState | None, registration: Registration
@@ -136,6 +167,7 @@ class QueueCoordinator:
                 await self._register(served.queue.state, kafka_only=is_kafka)
             elif registration.kafka_only and not is_kafka:
                 await self._registry.set(group, name, replace(registration, kafka_only=False))
+                await self._copy_settings(served.queue.state)
             return served
 
     async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
@@ -152,6 +184,8 @@ class QueueCoordinator:
         kafka_only = is_kafka and self._registry.is_kafka_only(group)
         starts = await self._starts(topic, queue_settings(broker.groups.settings.own(group), kafka_only=kafka_only))
         state = self._add_state(group, name, topic.id, self._next_version(0), starts)
+        if (copy := self._new_copy(state, kafka_only=is_kafka)) is not None:
+            self._store_copy(state, copy)
         try:
             await self.log.flush()
             await self._register(state, kafka_only=is_kafka)
@@ -188,28 +222,32 @@ class QueueCoordinator:
     def _next_version(self, version: int) -> int:
         return max(version + 1, self._context.clock.now_ms())
 
-    async def _register(self, state: QueueState, *, kafka_only: bool) -> None:
+    async def _register(self, state: QueueState, *, kafka_only: bool, awaits_topic: bool = False) -> None:
         starts = {index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())}
-        await self._registry.set(
-            state.group, state.topic, Registration(state.topic_id, state.version, kafka_only, starts)
-        )
+        entry = Registration(0 if awaits_topic else state.topic_id, state.version, kafka_only, starts)
+        old = self._registry.of_group(state.group).get(state.topic) or entry
+        settings_version = max(old.settings_version, 0 if state.settings is None else state.settings.version)
+        entry = replace(entry, settings_version=settings_version, letters=old.letters)
+        await self._registry.set(state.group, state.topic, entry)
 
     async def delete(self, group: str, topic: str | None) -> None:
         """Delete one queue of a group, or all. Durability: when it returns. Raises: GroupHasMembers, Unavailable."""
         async with self._changing:
-            chosen = self.of_group(group) if topic is None else [self.find(group, topic)]
+            chosen = [served for served in self.of_group(group) if topic in (None, served.queue.state.topic)]
+            if topic is not None and not chosen:
+                chosen = [self.find(group, topic)]
             for served in chosen:
                 self._check_idle(served)
             for served in chosen:
-                await self._remove(served, UnknownQueue(group, served.queue.state.topic))
+                await self._unregister(served)
+                served.close(UnknownQueue(group, served.queue.state.topic))
+                self.log.change(Deleted(served.queue.state.number))
+                await self.log.flush()
 
-    async def _remove(self, served: ServedQueue, error: LogMQError) -> None:
+    async def _unregister(self, served: ServedQueue) -> None:
         state = served.queue.state
         await self._registry.set(state.group, state.topic, None)
         del self._queues[state.group, state.topic]
-        served.close(error)
-        self.log.change(Deleted(state.number))
-        await self.log.flush()
 
     def _check_idle(self, served: ServedQueue) -> None:
         """Raises: GroupHasMembers."""
@@ -225,7 +263,7 @@ class QueueCoordinator:
         try:
             return self._broker.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
         except UnknownTopic:
-            return True
+            return not served.queue.awaits_topic
 
     async def _forget_if_stale(self, group: str, topic: str) -> None:
         served = self._queues.get((group, topic))
@@ -233,7 +271,10 @@ class QueueCoordinator:
             await self._broker.topics.refresh()
             async with self._changing:
                 if self._queues.get((group, topic)) is served and self._is_stale(served):
-                    await self._remove(served, UnknownTopic(topic))
+                    served.close(UnknownTopic(topic))
+                    self.log.change(Deleted(served.queue.state.number))
+                    await self.log.flush()
+                    await self._unregister(served)
 
     async def seek(self, group: str, name: str, offsets: Mapping[int, int], *, is_kafka: bool) -> None:
         """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
@@ -271,7 +312,63 @@ class QueueCoordinator:
                 served = self.find(*key)
                 served.queue.advance()
                 served.intake.tidy()
-                await served.dead_letters.tidy()
+                if await served.damage.recheck():
+                    served.intake.restart()
+                if topic is not None or self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S:
+                    served.tidied_s = self._context.clock.monotonic()
+                    await served.dead_letters.forget_deleted()
+                    served.dead_letters.lookup.report()
+                    await self._update_entry(served)
+
+    # -- what Meta and the state know of each other ------------------------------------------------------------------
+
+    async def copy_settings(self, group: str) -> None:
+        """Store a group's settings with its queues. If that fails, `tidy` tries again."""
+        with suppress(LogMQError):
+            for served in self.of_group(group):
+                await self._update_entry(served)
+            await self.log.flush()
+
+    async def retry(self, group: str, topic: str, ids: list[JobId] | None, states: Collection[JobState]) -> int:
+        """See `Queues.retry`. The dead letters are held first, as they may have to stand in for their jobs."""
+        served = self.find(group, topic)
+        served.retry_count += JobState.DEAD in states
+        try:
+            await self._update_entry(served)
+            count = await admin.retry(served, ids, states)
+        finally:
+            served.retry_count -= JobState.DEAD in states
+        await self.log.flush()
+        return count
+
+    async def _update_entry(self, served: ServedQueue) -> None:
+        """Bring the copy of the settings and the hold on dead letters up to date. Raises: DiskFull, Unavailable."""
+        state = served.queue.state
+        async with self._changing:
+            entry = self._registry.of_group(state.group).get(state.topic)
+            if entry is not None and served.queue.closed is None:
+                served.queue.advance()
+                if (letters := served.dead_letters.needed(with_dead=bool(served.retry_count))) != entry.letters:
+                    await self._registry.set(state.group, state.topic, replace(entry, letters=letters))
+                await self._copy_settings(state)
+
+    async def _copy_settings(self, state: QueueState) -> None:
+        """The entry gets the new version first, so the copy is newer than it only if Meta has gone back in time."""
+        entry = self._registry.of_group(state.group)[state.topic]
+        if (copy := self._new_copy(state, kafka_only=entry.kafka_only)) is not None:
+            await self._registry.set(state.group, state.topic, replace(entry, settings_version=copy.version))
+            self._store_copy(state, copy)
+
+    def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
+        """None if the queue's copy is up to date. A cluster needs none, as it cannot lose Meta alone."""
+        old, values = state.settings, dict(self._broker.groups.settings.own(state.group))
+        if not self._broker.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
+            return None
+        known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
+        return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, *known, 0)))
+
+    def _store_copy(self, state: QueueState, copy: SettingsCopy) -> None:
+        self.log.change(Scanned(state.number, 0, state.partitions[0].cursor, settings=copy))
 
     # -- workers -----------------------------------------------------------------------------------------------------
 

@@ -14,19 +14,22 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
-from itertools import repeat
 
 from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
-from logmq.broker.queues.job_list import NEVER, Columns, Entry
+from logmq.broker.queues.damage import Damage
+from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.jobs import JobId
+from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.recovery import may_have_had_id
 from logmq.broker.queues.state import Buried, Destination, Failure, Move, Moving
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import (
+    Damaged,
     InvalidSetting,
     KeyMissing,
     LogMQError,
@@ -43,8 +46,6 @@ from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, ProducerBatch
 from logmq.storage.waiters import set_outcome
 
-HEADER_PREFIX = "__dlq.errors."
-"""Of the headers that a dead letter gets. All but `timestamp` are those of Kafka (KIP-1191)."""
 REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"
 """Only a dead letter that is a copy of its message has it."""
@@ -52,7 +53,6 @@ _TIME_HEADER = HEADER_PREFIX + "timestamp"
 _HEADROOM_SIZE = 16 * KIB
 """By how much a dead letter may be larger than its message."""
 _EPOCH_MAX = 32_000
-_TIDY_INTERVAL_S = 10.0
 
 
 def dead_letter_topic(group: str, topic: str, setting: str) -> str | None:
@@ -69,17 +69,19 @@ def dead_letter_topic(group: str, topic: str, setting: str) -> str | None:
 def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
     """The message that a dead letter was made from."""
     sent = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
-    headers = tuple([header for header in letter.headers if not header[0].startswith(HEADER_PREFIX)])
+    headers = tuple([one for one in letter.headers if not one[0].startswith(HEADER_PREFIX)])
     return replace(letter, offset=offset, timestamp_ms=int(sent[-1]) if sent else -1, headers=headers)
 
 
 class DeadLetters:
     """The dead letters of one queue. Belongs to the event loop's thread."""
 
-    def __init__(self, queue: Queue) -> None:
+    def __init__(self, queue: Queue, damage: Damage) -> None:
+        self.lookup = LetterLookup(queue)
         self.lock = asyncio.Lock()
         """Held during a move, and by whoever else changes failed jobs."""
         self._queue = queue
+        self._damage = damage
         self._state = queue.state
         self._broker = queue.context.broker
         self._task: asyncio.Task[None] | None = None
@@ -88,7 +90,6 @@ class DeadLetters:
         """The id and the last epoch. Each move has a new epoch, which fences any late copy of an earlier one."""
         self._starts: dict[Destination, int] = {}
         """Where each dead-letter partition began when it was last checked."""
-        self._tidy_s = 0.0
         queue.on_failed = self.start
         self.start()
 
@@ -158,12 +159,22 @@ class DeadLetters:
             while position < len(offsets):
                 letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
                 position += len(letters)
-                refusals = {offset: _refusal(target, letter) for offset, letter in letters.items()}
+                refusals = {
+                    offset: self._unread(index, offset, letter) or _refusal(target, letter)
+                    for offset, letter in letters.items()
+                }
                 refusal = next(filter(None, refusals.values()), refusal)
                 if fitting := {offset: letters[offset] for offset, error in refusals.items() if error is None}:
                     await self._move(index, fitting, Destination(name, target.id, index % target.partition_count))
         if refusal is not None:
             raise refusal
+
+    def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
+        """The damage that keeps a letter from having the copy of its message, for which it has to wait."""
+        damaged = self._damage.around(index, offset)
+        if damaged is None or not self._queue.settings.copies_dead_letters or _TIME_HEADER in dict(letter.headers):
+            return None
+        return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
 
     async def _open_target(self, name: str) -> TopicMetadata:
         source, topics = self._queue.topic(), self._broker.topics
@@ -174,15 +185,8 @@ class DeadLetters:
         except UnknownTopic:
             if self._queue.settings.dead_letter_topic != AUTOMATIC:
                 raise
-            size = min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)
-            overrides = {
-                "max.message.bytes": str(size),
-                "cleanup.policy": "delete",
-                "retention.ms": "none",
-                "retention.bytes": "none",
-            }
             with suppress(TopicExists):
-                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=overrides)
+                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=_settings_for(source))
             target = await topics.find(name)
         target = await self._broker.choose_format(target, lambda _: True)
         if target.format is Format.PLAIN:
@@ -196,12 +200,11 @@ class DeadLetters:
         return {offset: self._letter(index, offset, record, failed[offset]) for offset, record in records.items()}
 
     def _letter(self, index: int, offset: int, record: BatchRecord | None, failure: Failure) -> BatchRecord:
-        facts = {"topic": self._state.topic, "partition": index, "offset": offset, "group": self._state.group}
-        facts |= {"delivery.count": failure.attempts, "message": failure.reason}
+        facts = {"delivery.count": failure.attempts, "message": failure.reason}
         record = record if self._queue.settings.copies_dead_letters else None
         if record is not None:
             facts["timestamp"] = record.timestamp_ms
-        added = tuple([(HEADER_PREFIX + name, str(fact).encode(errors="replace")) for name, fact in facts.items()])
+        added = (*job_headers(self._state, JobId(index, offset)), *[header(name, fact) for name, fact in facts.items()])
         if record is None:
             return BatchRecord(0, 0, None, None, added)
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
@@ -217,7 +220,9 @@ class DeadLetters:
     async def _resume(self, move: Move) -> None:
         """Finish a move that was interrupted, or give it up if it can no longer have an effect."""
         letters: dict[int, BatchRecord] = {}
-        if await self._topic_of(move.destination) is not None:
+        topic = await self.lookup.topic_of(move.destination)
+        if topic is not None and topic.format is Format.BATCH and may_have_had_id(topic, move.destination.topic_id):
+            move = replace(move, destination=move.destination._replace(topic_id=topic.id))
             while len(letters) < len(move.offsets):
                 letters |= await self._letters(move.partition, move.offsets[len(letters) :])
             with suppress(ProducerError):  # only a state that was lost and is out of date can have an old epoch
@@ -250,49 +255,45 @@ class DeadLetters:
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
-    async def _topic_of(self, destination: Destination) -> TopicMetadata | None:
-        """None if it has been deleted."""
-        try:
-            topic = await self._broker.topics.find(destination.topic)
-        except UnknownTopic:
-            return None
-        return topic if topic.id == destination.topic_id else None
-
-    async def letter_at(self, destination: Destination, offset: int) -> BatchRecord | None:
-        """The dead letter at an offset of the dead-letter topic; None if it is gone. Raises: Unavailable."""
-        if (topic := await self._topic_of(destination)) is None:
-            return None
-        return (await self._queue.context.reader.records(topic, destination.partition, [offset], 1))[offset]
-
     async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
         """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
-        for destination, revived in list(self._state.partitions[index].revived.items()):
-            if (entry := revived.get(offset)) and (letter := await self.letter_at(destination, entry[1])):
-                return original_of(letter, offset) if _TIME_HEADER in dict(letter.headers) else None
-        return None
+        letter = await self.lookup.letter_of(JobId(index, offset))
+        return original_of(letter, offset) if letter is not None and _TIME_HEADER in dict(letter.headers) else None
 
     async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
         """The messages of the first of these jobs, from the topic or else from their dead letters."""
-        records = await self._queue.context.reader.records(self._queue.topic(), index, offsets, READ_SIZE)
-        return {offset: record or await self.stand_in(index, offset) for offset, record in records.items()}
+        selection = await self._queue.context.reader.select(self._queue.topic(), index, offsets, READ_SIZE)
+        for damaged in selection.damaged:
+            self._damage.note(index, damaged)
+        return {offset: record or await self.stand_in(index, offset) for offset, record in selection.records().items()}
 
-    def entries(self, index: int, start: int = 0) -> list[Iterator[tuple[Entry, Destination]]]:
-        """For each dead-letter topic, the dead jobs of a partition from the offset `start` on."""
-        dead = self._state.partitions[index].dead
-        return [zip(jobs.entries(start), repeat(destination)) for destination, jobs in dead.items()]
+    # -- keeping -----------------------------------------------------------------------------------------------------
 
-    async def tidy(self) -> None:
-        """Call `forget_deleted` if that is due."""
-        if (now_s := self._queue.context.clock.monotonic()) >= self._tidy_s:
-            self._tidy_s = now_s + _TIDY_INTERVAL_S
-            await self.forget_deleted()
+    def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
+        """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
+        needed: dict[str, dict[int, int]] = {}
+        for jobs in self._state.partitions.values() if self._queue.settings.holds_retention else ():
+            for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
+                if letters.count:
+                    offsets = needed.setdefault(topic, {})
+                    offsets[index] = min(offsets.get(index, NEVER), letters.lowest_value())
+        return needed
+
+    async def recover(self) -> None:
+        """Check the letters after a start, and give an automatic topic its settings back. Raises: LogMQError."""
+        await self.lookup.check()
+        if self._queue.settings.dead_letter_topic == AUTOMATIC and (name := self.topic_name()) is not None:
+            topic = self._broker.topics.get(name)
+            if topic.is_found and not topic.overrides:
+                await self._broker.topics.alter(name, overrides=_settings_for(self._queue.topic()))
 
     async def forget_deleted(self) -> None:
         """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
         partitions = self._state.partitions
-        for destination in {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}:
+        in_use = {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}
+        for destination in sorted([one for one in in_use if not one.is_lost]):
             partition, start = TopicPartition(destination.topic, destination.partition), NEVER
-            if await self._topic_of(destination) is not None:
+            if (topic := await self.lookup.topic_of(destination)) is not None and topic.id == destination.topic_id:
                 await self._broker.refresh_bounds([partition])
                 start = self._broker.records.bounds(partition).log_start_offset
             if start > self._starts.get(destination, 0):
@@ -300,6 +301,17 @@ class DeadLetters:
                 for index, jobs in partitions.items():
                     if gone := [offset for offset, at, _ in jobs.dead[destination].entries() if at < start]:
                         self._queue.finish(index, gone)
+
+
+def _settings_for(source: TopicMetadata) -> dict[str, str]:
+    """The settings of the dead-letter topic that the broker creates for a topic."""
+    size = min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)
+    return {
+        "max.message.bytes": str(size),
+        "cleanup.policy": "delete",
+        "retention.ms": "none",
+        "retention.bytes": "none",
+    }
 
 
 def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:

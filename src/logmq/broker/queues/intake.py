@@ -12,11 +12,14 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from logmq.broker.queues.job_list import Columns
+from msgspec.structs import replace
+
+from logmq.broker.queues.damage import Damage
+from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.queue import Queue
-from logmq.broker.queues.reading import Window
-from logmq.broker.queues.state import Failure, Purged, Scanned, Sought
+from logmq.broker.queues.reading import Window, damaged_range
+from logmq.broker.queues.state import Anchor, Failure, Purged, Range, Scanned
 from logmq.errors import (
     Damaged,
     InvalidJobHeader,
@@ -68,16 +71,17 @@ class _Message(NamedTuple):
     error: str = ""
 
 
-def _examine(window: Window, cursor: int, *, needs_keys: bool) -> list[_Run | _Message | UnreadableBatch]:
-    """What a chunk has from `cursor` on. It may run on any thread."""
+def _examine(window: Window, unread: Range, *, needs_keys: bool) -> list[_Run | _Message | UnreadableBatch]:
+    """What a chunk has in a range, which ends between two batches. It may run on any thread."""
+    cursor, end = unread
     if window.is_plain:
-        offsets = [offset for offset in window.offsets if offset >= cursor]
+        offsets = [offset for offset in window.offsets if cursor <= offset < end]
         return [_Run(offsets, window.commit_time_ms(offsets[0]))] if offsets else []
     data = window.chunk.data
     needs_records = needs_keys or may_have_job_headers(data)
     found: list[_Run | _Message | UnreadableBatch] = []
     for position, header in window.headers:
-        if header.attributes & CONTROL or not header.record_count or header.next_offset <= cursor:
+        if header.attributes & CONTROL or not header.record_count or not cursor < header.next_offset <= end:
             continue
         batch = data[position : position + header.size] if needs_records or header.compression else b""
         try:
@@ -129,12 +133,13 @@ def _messages(header: BatchHeader, batch: bytes) -> Iterator[_Message]:
 class Intake:
     """Belongs to the event loop's thread."""
 
-    def __init__(self, queue: Queue) -> None:
+    def __init__(self, queue: Queue, damage: Damage) -> None:
         self.lock = asyncio.Lock()
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
         self.taken_s = float("-inf")
         """When a worker last asked for jobs."""
         self._queue = queue
+        self._damage = damage
         self._state = queue.state
         self._broker = queue.context.broker
         self._clock = queue.context.clock
@@ -165,12 +170,17 @@ class Intake:
         """The offset up to which the queue may read a partition."""
         return bounds.high_watermark if self._queue.settings.reads_uncommitted else bounds.last_stable_offset
 
+    def _position(self, index: int) -> int:
+        """The offset that is read next: the cursor, or one in a gap before it."""
+        jobs = self._state.partitions[index]
+        return self._damage.unread(index).start if jobs.gaps else jobs.cursor
+
     def _behind(self, indexes: Collection[int]) -> list[int]:
         """Those of these partitions that may have unread messages."""
         behind = []
         for index in indexes:
             bounds = self._bounds(index)
-            if bounds is None or self._state.partitions[index].cursor < self.end_of(bounds):
+            if bounds is None or self._position(index) < self.end_of(bounds):
                 behind.append(index)
             else:
                 self._arrived_ms[index] = self._clock.now_ms()
@@ -178,8 +188,8 @@ class Intake:
 
     def unread_count(self, topic: TopicMetadata, index: int) -> int:
         """About how many messages of a partition have not been read yet."""
-        bounds = self._bounds(index)
-        count = 0 if bounds is None else bounds.lag(self._state.partitions[index].cursor)
+        bounds, jobs = self._bounds(index), self._state.partitions[index]
+        count = (0 if bounds is None else bounds.lag(jobs.cursor)) + sum([end - start for start, end in jobs.gaps])
         return -int(-count // self._frame_size) if topic.format is Format.PLAIN else count
 
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
@@ -218,7 +228,7 @@ class Intake:
             await self._read(behind)
             if queue.ready_count(partitions) >= count:
                 return
-            behind = [index for index in behind if self._state.partitions[index].cursor < ends.get(index, 0)]
+            behind = [index for index in behind if self._position(index) < ends.get(index, 0)]
             if behind:
                 await asyncio.sleep(0)
 
@@ -227,7 +237,7 @@ class Intake:
         topic = await self.refresh()
         for index in range(topic.partition_count):
             end = self.end_of(self._bounds(index) or Bounds(0, 0, 0, 0))
-            while self._state.partitions[index].cursor < end and self._has_capacity(topic, index):
+            while self._position(index) < end and self._has_capacity(topic, index):
                 await self._read([index])
                 await asyncio.sleep(0)
 
@@ -238,7 +248,7 @@ class Intake:
 
     async def read_through(self, index: int, offset: int) -> None:
         """Read a partition up to and including this offset, or to its end. Raises: as `fill`."""
-        while self._state.partitions[index].cursor <= offset and self._behind([index]):
+        while self._position(index) <= offset and self._behind([index]):
             await self._read([index])
             await asyncio.sleep(0)
 
@@ -310,7 +320,7 @@ class Intake:
             self._interrupt()
 
     def restart(self) -> None:
-        """Follow the topic from the cursors, which someone else has moved."""
+        """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
         self._arrived_ms.clear()
         self._read_ms.clear()
         self._interrupt()
@@ -326,25 +336,18 @@ class Intake:
         self.watch_again()
         for index, jobs in state.partitions.items():
             start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
+            self._damage.forget_before(index, start)
             if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
                 before = jobs.waiting_count
                 self._queue.log.change(Purged(state.number, index, start))
                 self._queue.forget_order()
                 self.report_lost(before - jobs.waiting_count, f"partition {index} was cut off at offset {start}")
+        self._damage.report()
         behind = self._behind(range(topic.partition_count))
         horizon_ms = min([self._read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
         ids, oldest_ms = state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
         while ids and next(iter(ids.values())) <= oldest_ms:
             ids.popitem(last=False)
-
-    async def check_ends(self) -> None:
-        """Move back any cursor that is beyond its log, as after a restore: new messages will have those offsets."""
-        with suppress(LogMQError):
-            await self.refresh()
-            for index, jobs in list(self._state.partitions.items()):
-                if (bounds := self._bounds(index)) and jobs.cursor > (end := bounds.high_watermark):
-                    self.report_lost(jobs.cursor - end, f"partition {index} ends at offset {end}, not {jobs.cursor}")
-                    self._queue.log.change(Sought(self._state.number, index, end, self._state.version, True))
 
     def report_lost(self, count: int, cause: str) -> None:
         """Report jobs that cannot be handed out because their messages are gone."""
@@ -368,19 +371,23 @@ class Intake:
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
         queue, jobs, bounds = self._queue, self._state.partitions[index], self._bounds(index)
-        cursor, reader, order = jobs.cursor, queue.context.reader, queue.order
+        unread, reader, order = self._damage.unread(index), queue.context.reader, queue.order
+        cursor = unread.start
         try:
             window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=queue.settings.reads_uncommitted)
-        except (OffsetOutOfRange, Damaged) as error:
-            end = max(cursor + 1, error.next_offset if isinstance(error, Damaged) else error.log_start_offset)
+        except Damaged as error:
+            self._skip_damaged(index, damaged_range(error, cursor))
+            return
+        except OffsetOutOfRange as error:
+            end = min(unread.end, max(cursor + 1, error.log_start_offset))
             self.report_lost(end - cursor, f"in partition {index}, {error}")
-            queue.log.change(Scanned(self._state.number, index, end))
+            queue.log.change(self._progress(index, unread, end))
             return
         needs_keys = order is not None
         if _takes_long(window, needs_keys=needs_keys):
-            found = await asyncio.to_thread(_examine, window, cursor, needs_keys=needs_keys)
+            found = await asyncio.to_thread(_examine, window, unread, needs_keys=needs_keys)
         else:
-            found = _examine(window, cursor, needs_keys=needs_keys)
+            found = _examine(window, unread, needs_keys=needs_keys)
         queue.topic()  # it may have been replaced while it was read
         if window.is_plain and window.offsets:
             self._frame_size = len(window.chunk.data) / len(window.offsets)
@@ -388,16 +395,45 @@ class Intake:
         if end <= cursor and bounds is not None:  # the cursor was set into the middle of the last frame
             end = self.end_of(bounds) if topic.format is Format.PLAIN else cursor
         was_empty = not jobs.ready.count
-        self._enter(index, max(cursor, end), found)
+        self._enter(self._progress(index, unread, max(cursor, end), self._anchors(index, window)), found)
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
-    def _enter(self, index: int, cursor: int, found: list[_Run | _Message | UnreadableBatch]) -> None:
-        queue, now_ms = self._queue, self._clock.now_ms()
+    def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> Scanned:
+        """The row, still without jobs, for having read a range up to `end`."""
+        jobs = self._state.partitions[index]
+        if unread.end == NEVER:
+            return Scanned(self._state.number, index, end, anchors=anchors)
+        return Scanned(
+            self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, min(end, unread.end))
+        )
+
+    def _skip_damaged(self, index: int, damaged: Range) -> None:
+        """Go on after a damaged range, and leave a gap for what has not been read of it."""
+        jobs = self._state.partitions[index]
+        self._damage.note(index, damaged)
+        if damaged.end > jobs.cursor:
+            gaps = [*jobs.gaps, Range(jobs.cursor, damaged.end)]
+            if len(gaps) > 1 and gaps[-2].end == jobs.cursor:
+                gaps[-2:] = [Range(gaps[-2].start, damaged.end)]
+            self._queue.log.change(Scanned(self._state.number, index, damaged.end, gaps=gaps))
+        self._damage.report()
+
+    def _anchors(self, index: int, window: Window) -> list[Anchor] | None:
+        """The partition's anchors after this chunk. The early one is replaced when its message has been deleted."""
+        latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
+        if latest is None:
+            return None
+        start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
+        kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
+        return [kept[0] if kept else window.anchor(0) or latest, latest]
+
+    def _enter(self, progress: Scanned, found: list[_Run | _Message | UnreadableBatch]) -> None:
+        queue, index, now_ms = self._queue, progress.partition, self._clock.now_ms()
         ready, delayed = Columns(), Columns()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
-        arrived_ms = earliest_ms = self._arrived_ms.get(index, 0)
+        arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0
         for item in found:
             if isinstance(item, UnreadableBatch):
                 self.report_lost(item.next_offset - item.first_offset, f"in partition {index}, {item}")
@@ -418,7 +454,7 @@ class Intake:
                 if queue.order is not None and item.key is not None:
                     queue.order[index].add(item.offset, item.key)
         self._read_ms[index] = arrived_ms
-        queue.log.change(Scanned(self._state.number, index, cursor, ready.pack(), delayed.pack(), ids, failed))
+        queue.log.change(replace(progress, ready=ready.pack(), delayed=delayed.pack(), dedup_ids=ids, failed=failed))
         if queue.order is not None:
             queue.block_followers(index, ready.offsets)
         if delayed.offsets:

@@ -17,7 +17,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import heappop, heappush
-from itertools import count
+from itertools import count, takewhile
 from typing import TypeAlias
 
 NEVER = (1 << 63) - 1
@@ -106,6 +106,14 @@ class JobList:
     def lowest_value(self) -> int:
         """The lowest value; NEVER if there is none. It looks at every job."""
         return min([min(block.values) for block in self._blocks], default=NEVER)
+
+    def highest_value(self) -> int:
+        """The highest value; -1 if there is none. It looks at every job."""
+        return max([max(block.values) for block in self._blocks], default=-1)
+
+    def offsets_in(self, start: int, end: int) -> list[int]:
+        """The offsets in `[start, end)`."""
+        return list(takewhile(lambda offset: offset < end, (entry[0] for entry in self.entries(start))))
 
     def front(self, count_max: int) -> tuple[list[int], list[int]]:
         """The offsets and attempts of the first jobs."""
@@ -209,6 +217,14 @@ class JobList:
                 self._delete(number, index, index + length)
             position += length
         return missing + offsets[position:]
+
+    def pop(self, offsets: Iterable[int]) -> Columns:
+        """Remove and return those of these jobs that the list has. The offsets must ascend."""
+        found = Columns()
+        for entry in filter(None, map(self.get, offsets)):
+            found.append(*entry)
+        self.remove(found.offsets.tolist())
+        return found
 
     def remove_range(self, start: int, end: int = NEVER) -> None:
         """Remove the jobs with offsets in `[start, end)`."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable
 from random import Random
@@ -36,6 +37,10 @@ _log = logging.getLogger(__name__)
 
 RANDOM = Random()
 """For jitter and lock tokens. Simulations seed it."""
+os.register_at_fork(after_in_child=RANDOM.seed)  # brokers that one process forks must not give out the same tokens
+
+TOKEN_MIN = 1 << 36
+"""Each time a queue is loaded, its tokens continue at a random number above this, whatever state was restored."""
 
 _JITTER = 0.25
 _TIMER_MAX_S = 1.0
@@ -46,6 +51,12 @@ _SWEEP_PAUSE_S = 0.05
 _PROMOTED_BLOCKS = 16
 """Blocks of delayed jobs that become ready in one turn of the loop."""
 _SUSPECT_ATTEMPTS = 2
+
+
+def unknown_attempt(topic: str, id: JobId) -> LockLost:
+    """The refusal of a receipt that a broker may have given out, but of which this one has no record."""
+    consequence = "the broker has no record of this attempt: it has lost data, or the group or topic is wrong"
+    return LockLost(f"job {id} of topic {topic}", consequence)
 
 
 class QueueContext(Struct, frozen=True):
@@ -77,9 +88,11 @@ class Queue:
         """The long polls, oldest first."""
         self.on_failed: Callable[[], None] = lambda: None
         """Called when there are new jobs for the dead-letter topic."""
+        self.awaits_topic = False
+        """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
-        self._token = RANDOM.randrange(1 << 36, 1 << 39)
+        self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
         self._due_ms = 0
         self._expiry_s = float("inf")
         """Nothing is due, and no lock expires, before these times."""
@@ -256,16 +269,19 @@ class Queue:
             self._expiry_s = lock.expires_s
             self._set_timer(lock.duration_ms / 1000)
 
+    def set_aside(self, index: int, offsets: list[int]) -> None:
+        """Stop handing out these ready jobs, whose messages cannot be read. They do not hold up their keys."""
+        jobs = self.state.partitions[index]
+        jobs.unreadable.add(jobs.ready.pop(offsets))
+        jobs.unreadable.add(jobs.blocked.pop(offsets))
+        self._unblock(index, offsets)
+
     # -- keys in order -----------------------------------------------------------------------------------------------
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Set those of these ready jobs aside that have to wait for their key. Returns whether there were any."""
         jobs, order = self.state.partitions[index], (self.order or {}).get(index)
-        blocked = Columns()
-        for offset in () if order is None else sorted(order.followers.intersection(offsets)):
-            if (entry := jobs.ready.get(offset)) is not None:
-                blocked.append(*entry)
-        jobs.ready.remove(blocked.offsets.tolist())
+        blocked = jobs.ready.pop(() if order is None else sorted(order.followers.intersection(offsets)))
         jobs.blocked.add(blocked)
         return bool(blocked.offsets)
 
@@ -323,7 +339,7 @@ class Queue:
             if lock is None or (
                 lock.token != ack.token if ack.token else lock.workers.get(offset, lock.worker) != worker
             ):
-                raise self._refusal(jobs, JobId(ack.partition, offset))
+                raise self._refusal(jobs, JobId(ack.partition, offset), ack.token)
             held[lock] = sorted(
                 lock.attempts.keys() & offsets if ack.token else offsets.intersection(lock.by_worker()[worker])
             )
@@ -332,7 +348,9 @@ class Queue:
                 break
         return held
 
-    def _refusal(self, jobs: PartitionState, id: JobId) -> LogMQError:
+    def _refusal(self, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
+        if token >= TOKEN_MIN and not self.state.has_had_token(token):
+            return unknown_attempt(self.state.topic, id)
         job = f"job {id} of topic {self.state.topic}"
         state = jobs.state_of(id.offset)
         if state is JobState.RUNNING:
@@ -342,7 +360,7 @@ class Queue:
         entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
         if entry is not None and entry[2]:
             return LockLost(job, "the job is waiting for its next attempt")
-        if entry is None and 0 <= id.offset < jobs.cursor:
+        if entry is None and jobs.has_read(id.offset):
             return JobFinished(job)
         return UnknownJob(f"{job} has not been handed out to a worker of group {self.state.group}")
 

@@ -24,7 +24,7 @@ from logmq.broker.queues.jobs import (
     TakeRequest,
     check_worker,
 )
-from logmq.broker.queues.queue import QueueContext
+from logmq.broker.queues.queue import TOKEN_MIN, QueueContext, unknown_attempt
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state_log import StateLog
@@ -32,7 +32,7 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.clock import Clock
 from logmq.config.groups import QueueSettings, queue_settings
-from logmq.errors import InternalTopic, InvalidJobRequest, LogMQError, UnknownGroup, UnknownTopic
+from logmq.errors import InternalTopic, InvalidJobRequest, LogMQError, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.limits import (
     GROUP_PARTITION_COUNT,
     JOB_DELAY_MAX_MS,
@@ -81,6 +81,8 @@ class Queues:
         self._settings_version = -1
         self._tidying: asyncio.Task[None] | None = None
         self._registry.on_change = self._watch
+        if router is None:
+            broker.groups.settings.on_altered = self._copy_settings
 
     async def start(self) -> None:
         """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
@@ -122,6 +124,10 @@ class Queues:
             coordinator.close()
             raise
         return coordinator
+
+    async def _copy_settings(self, group: str) -> None:
+        for coordinator in self.coordinators.all().values():
+            await coordinator.copy_settings(group)
 
     def settings_of(self, group: str) -> QueueSettings:
         """The settings in force for a group. The result is the same object for as long as nothing has changed."""
@@ -195,12 +201,18 @@ class Queues:
 
         The errors are LockLost, JobFinished, UnknownJob, UnknownQueue, UnknownTopic and InvalidJobRequest. JobFinished
         is the answer to DONE sent twice, so a client that repeats a request after a failure may take it for success.
+        A receipt from before a loss of data gets LockLost, even if the group or the topic was lost too.
         Durability: when it returns, as for an append. Raises: InvalidJobRequest, UnknownGroup.
         """
         checked = list(map(_checked, acks))
-        await self._check_exists(group)
+        try:
+            await self._check_exists(group)
+        except UnknownGroup as error:
+            if not acks or not all(map(_has_receipt, acks)):
+                raise
+            return [_refusal(ack, error) for ack in acks]
         failures = await self._acknowledge(group, worker, checked)
-        return [None if failure is None else error_of(failure) for failure in failures]
+        return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
 
     @routed("queues.acknowledge", once=True)
     async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:
@@ -254,7 +266,7 @@ class Queues:
         reports = []
         for one in self._here():
             with suppress(LogMQError):  # it was deleted or handed over a moment ago
-                if self._broker.alone:
+                if self._broker.alone and not one.queue.awaits_topic:
                     await one.intake.read_latest()
                 one.queue.advance()
                 reports.append(admin.report(one))
@@ -299,10 +311,7 @@ class Queues:
 
     @routed("queues.retry", once=True)
     async def _retry(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
-        coordinator = self.coordinators.of(group)
-        count = await admin.retry(coordinator.find(group, topic), ids, set(states))
-        await coordinator.log.flush()
-        return count
+        return await self.coordinators.of(group).retry(group, topic, ids, set(states))
 
     async def cancel(
         self, group: str, topic: str, ids: Sequence[JobId] | None, states: Sequence[JobState] = NOT_RUNNING
@@ -430,6 +439,17 @@ def _checked(ack: Ack) -> Ack:
         return ack
     reason = ack.reason if len(ack.reason) <= JOB_REASON_SIZE_MAX else ack.reason[: JOB_REASON_SIZE_MAX - 3] + "..."
     return replace(ack, reason=reason.encode(errors="replace").decode())
+
+
+def _has_receipt(ack: Ack) -> bool:
+    return ack.token >= TOKEN_MIN and bool(ack.offsets)
+
+
+def _refusal(ack: Ack, error: LogMQError) -> LogMQError:
+    """The error for an acknowledgement. A worker whose queue is gone has lost its lock, and can take other jobs."""
+    if _has_receipt(ack) and isinstance(error, UnknownGroup | UnknownQueue | UnknownTopic):
+        return unknown_attempt(ack.topic, JobId(ack.partition, ack.offsets[0]))
+    return error
 
 
 def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:

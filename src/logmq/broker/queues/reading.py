@@ -15,11 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 
 from logmq.broker.queues.jobs import records_of
+from logmq.broker.queues.state import Anchor, Range
+from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
-from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
+from logmq.records.batches import CONTROL, HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
 from logmq.records.compression import CannotDecompress, decompress
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, record_positions, varint_at
 from logmq.storage.conversion import NO_TIME
@@ -62,6 +64,8 @@ class Selection(Struct):
     found: list[int] = []
     missing: list[int] = []
     """Their messages are deleted, damaged or malformed."""
+    damaged: list[Range] = []
+    """The damaged ranges that were met."""
 
     def add(self, batch: bytes, offsets: Sequence[int]) -> None:
         """Add a batch that has the messages with these offsets."""
@@ -72,6 +76,14 @@ class Selection(Struct):
     def batches(self) -> list[bytes]:
         """The messages as record batches."""
         return [piece if isinstance(piece, bytes) else piece.batch() for piece in self.pieces]
+
+    def records(self) -> dict[int, BatchRecord | None]:
+        """The messages by their offsets, in order, with None for those that cannot be read."""
+        found: dict[int, BatchRecord | None] = dict.fromkeys(sorted(self.found + self.missing))
+        for piece in self.batches():
+            with suppress(MalformedRecord, CannotDecompress):
+                found.update({record.offset: record for record in records_of(piece) if record.offset in found})
+        return found
 
     def payloads(self) -> list[bytes] | None:
         """The values of the messages, if they all come from frames."""
@@ -123,6 +135,15 @@ class Window:
         """Whether no batch has been left out, as those of transactions may be."""
         ends = [header.next_offset for _, header in self.headers]
         return self.is_plain or ends == [*self.offsets[1:], self.chunk.next_offset]
+
+    def anchor(self, number: int) -> Anchor | None:
+        """The anchor of a frame or batch; None for a batch that compaction or a conversion may have written."""
+        if self.is_plain:
+            start, *ends = [offset - self.chunk.first_offset for offset in self.offsets[number : number + 2]]
+            return Anchor(self.offsets[number], crc32c(memoryview(self.chunk.data)[start : ends[0] if ends else None]))
+        header = self.headers[number][1]
+        is_original = header.record_count > header.last_offset_delta and not header.attributes & CONTROL
+        return Anchor(header.base_offset, header.crc) if is_original else None
 
     def commit_time_ms(self, offset: int) -> int:
         """When a frame was stored, to the precision of the index; NO_TIME if another broker has read the chunk."""
@@ -275,7 +296,7 @@ class JobReader:
             window = self._find(source, offset) if offset >= start else None
             end = max(start, offset + 1)
             if window is None and offset >= start:
-                window, end = await self._read_around(topic, index, offset, len(offsets) - position)
+                window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
             if window is None:
                 selection.missing += offsets[position : bisect_left(offsets, end, position)]
             else:
@@ -285,26 +306,18 @@ class JobReader:
             position = len(selection.found) + len(selection.missing)
         return selection
 
-    async def records(
-        self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int
-    ) -> dict[int, BatchRecord | None]:
-        """As `select`, but decoded. The result has the first offsets, with None for a message that cannot be read."""
-        selection = await self.select(topic, index, offsets, size_max)
-        found: dict[int, BatchRecord | None] = dict.fromkeys(offsets[: len(selection.found) + len(selection.missing)])
-        for piece in selection.batches():
-            with suppress(MalformedRecord, CannotDecompress):
-                found.update({record.offset: record for record in records_of(piece) if record.offset in found})
-        return found
-
     async def _read_around(
-        self, topic: TopicMetadata, index: int, offset: int, count: int
+        self, topic: TopicMetadata, index: int, offset: int, count: int, into: Selection
     ) -> tuple[Window | None, int]:
         """The window with this offset; or None, and the offset up to which nothing can be read."""
         size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
         try:
             window = await self.read(topic, index, offset, size_max, uncommitted=True)
-        except (OffsetOutOfRange, Damaged) as error:
-            return None, max(offset + 1, error.next_offset if isinstance(error, Damaged) else error.log_start_offset)
+        except OffsetOutOfRange as error:
+            return None, max(offset + 1, error.log_start_offset)
+        except Damaged as error:
+            into.damaged.append(damaged_range(error, offset))
+            return None, into.damaged[-1].end
         return window if window.chunk.data and window.chunk.next_offset > offset else None, offset + 1
 
     # -- the cache ---------------------------------------------------------------------------------------------------
@@ -332,6 +345,11 @@ class JobReader:
         self._windows[source].remove(window)
         if not self._windows[source]:
             del self._windows[source]
+
+
+def damaged_range(error: Damaged, offset: int) -> Range:
+    """The range that a read from this offset could not get past."""
+    return Range(min(offset, error.first_offset), max(offset + 1, error.next_offset))
 
 
 def _first_offset(window: Window) -> int:

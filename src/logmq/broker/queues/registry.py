@@ -23,11 +23,16 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     """What Meta knows about a queue."""
 
     topic_id: int
+    """0 while the queue waits for a topic whose files are missing."""
     version: int
     kafka_only: bool = False
     """Whether only Kafka clients have used it."""
     starts: dict[int, int] = {}
     """For each partition where it is not 0, the offset before which the queue has never had unfinished jobs."""
+    settings_version: int = 0
+    """That of the queue's copy of its group's settings. If the copy is newer, Meta has gone back in time."""
+    letters: dict[str, dict[int, int]] = {}
+    """By dead-letter topic and partition, the offset from which letters may have to stand in for jobs."""
 
 
 class QueueRegistry:
@@ -38,6 +43,8 @@ class QueueRegistry:
         self._by_group: dict[str, dict[str, Registration]] = {}
         self._by_topic: dict[str, dict[str, Registration]] = {}
         self._holds: dict[str, Mapping[int, int]] = {}
+        self._letter_holds: dict[str, dict[tuple[str, str], Mapping[int, int]]] = {}
+        """By dead-letter topic and queue. The inner dictionaries are replaced, not changed, as threads read them."""
         self._changing = asyncio.Lock()
         self.version = 0
         """Grows with every change."""
@@ -86,8 +93,14 @@ class QueueRegistry:
             self._enter(group, topic, registration)
 
     def _enter(self, group: str, topic: str, registration: Registration | None) -> None:
-        if self.of_group(group).get(topic) == registration:
+        if (old := self.of_group(group).get(topic)) == registration:
             return
+        letters = {} if registration is None else registration.letters
+        for name in {*letters, *(() if old is None else old.letters)}:
+            holds = {**self._letter_holds.get(name, {}), (group, topic): letters.get(name, {})}
+            self._letter_holds[name] = {queue: offsets for queue, offsets in holds.items() if offsets}
+            if not self._letter_holds[name]:
+                del self._letter_holds[name]
         self.version += 1
         self._holds.pop(topic, None)
         for index, outer, inner in ((self._by_group, group, topic), (self._by_topic, topic, group)):
@@ -100,13 +113,15 @@ class QueueRegistry:
     # -- retention ---------------------------------------------------------------------------------------------------
 
     def held_from(self, partition: TopicPartition) -> int | None:
-        """The offset from which queues need a partition's records; None if its topic has none. For any thread.
+        """The offset from which queues need a partition's records; None if none does. For any thread.
 
-        It is 0 until the queues have reported, so nothing is deleted in the meantime.
+        It is 0 until the topic's queues have reported, so nothing is deleted in the meantime.
         """
-        if partition.topic not in self._by_topic:
-            return None
-        return self._holds.get(partition.topic, {}).get(partition.index, 0)
+        topic, index = partition
+        offsets = [one[index] for one in self._letter_holds.get(topic, {}).values() if index in one]
+        if topic in self._by_topic:
+            offsets.append(self._holds.get(topic, {}).get(index, 0))
+        return min(offsets, default=None)
 
     def set_holds(self, topic: str, offsets: Mapping[int, int]) -> None:
         """Record the offsets from which all the queues of a topic need its partitions."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.dead_letters import DeadLetters
 from logmq.broker.queues.intake import READ_FAILURES, Intake
-from logmq.broker.queues.jobs import Taken, TakeRequest
+from logmq.broker.queues.jobs import JobId, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
 from logmq.broker.queues.state import Lock
@@ -43,8 +44,13 @@ class ServedQueue:
 
     def __init__(self, queue: Queue) -> None:
         self.queue = queue
-        self.intake = Intake(queue)
-        self.dead_letters = DeadLetters(queue)
+        self.damage = Damage(queue)
+        self.intake = Intake(queue, self.damage)
+        self.dead_letters = DeadLetters(queue, self.damage)
+        self.retry_count = 0
+        """Calls in progress that send dead jobs back."""
+        self.tidied_s = float("-inf")
+        """When its dead letters were last looked after."""
         self._turn = 0
         """Partitions take turns at being asked first."""
 
@@ -128,15 +134,26 @@ class ServedQueue:
         return selection
 
     async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
-        """Drop the jobs whose messages are gone. If one has a dead letter instead, select that job alone."""
-        lost = []
+        """Drop the jobs whose messages were deleted, and set those aside whose messages may come back.
+
+        If one has a dead letter instead, select that job alone.
+        """
+        index, lost, kept = lock.partition, list[int](), list[int]()
+        for damaged in selection.damaged:
+            self.damage.note(index, damaged)
         for offset in selection.missing:
-            if (record := await self.dead_letters.stand_in(lock.partition, offset)) is not None:
+            if (record := await self.dead_letters.stand_in(index, offset)) is not None:
                 selection = Selection()
                 selection.add(encode([record]), [offset])
                 break
-            lost.append(offset)
+            may_come_back = self.damage.around(index, offset) or self.dead_letters.lookup.is_lost(JobId(index, offset))
+            (kept if may_come_back else lost).append(offset)
+        if kept := [offset for offset in kept if offset in lock.attempts]:
+            self.queue.give_back(lock, kept)
+            self.queue.set_aside(index, kept)
+            self.damage.report()
+            self.dead_letters.lookup.report()
         if lost := [offset for offset in lost if offset in lock.attempts]:
-            self.queue.finish(lock.partition, lost)
-            self.intake.report_lost(len(lost), f"in partition {lock.partition}, from offset {lost[0]} to {lost[-1]}")
+            self.queue.finish(index, lost)
+            self.intake.report_lost(len(lost), f"in partition {index}, from offset {lost[0]} to {lost[-1]}")
         return selection

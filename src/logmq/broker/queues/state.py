@@ -1,11 +1,12 @@
 """The durable state of a queue, and the changes to it. This module does no I/O and reads no clock.
 
 In each partition a queue has a cursor. The messages from there on have not been read yet. Every message before it is
-either finished, which takes no memory, or is in exactly one of the collections of `PartitionState`.
+finished, which takes no memory, or in a gap that could not be read, or in exactly one collection of `PartitionState`.
 
 A running queue and a queue that is being loaded apply the same changes. Each is stored as a MessagePack array that
-starts with its tag and the number of its queue. Two moves are not stored, because they follow from the time and from
-the messages: from `delayed` to `ready`, and between `ready` and `blocked`.
+starts with its tag and the number of its queue. New fields go at the end, with a default, so that earlier versions can
+read the rows. Some moves are not stored, because they follow from the time and from the messages: from `delayed` to
+`ready`, between `ready`, `blocked` and `unreadable`, and between a dead-letter topic and its `lost` counterpart.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
@@ -21,6 +22,30 @@ from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.jobs import JobState
 
 _IDS_PER_ROW = 10_000
+_TOKEN_RANGES_MAX = 32
+"""A queue starts a new range each time it is loaded."""
+
+
+class Range(NamedTuple):
+    """The numbers in `[start, end)`."""
+
+    start: int
+    end: int
+
+
+class Anchor(NamedTuple):
+    """A frame or batch that the queue has read. If the topic has another one there, its files have been replaced."""
+
+    offset: int
+    checksum: int
+
+
+class SettingsCopy(Struct, frozen=True, array_like=True):
+    """What Meta has for the queue's group, in case Meta is lost."""
+
+    values: dict[str, Any]
+    kafka_only: bool
+    version: int
 
 
 class Destination(NamedTuple):
@@ -29,6 +54,15 @@ class Destination(NamedTuple):
     topic: str
     topic_id: int
     partition: int
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it stands for the letters that are missing from the partition, although nobody deleted them."""
+        return not self.topic_id
+
+    def lost(self) -> Destination:
+        """The counterpart that `is_lost`."""
+        return self._replace(topic_id=0)
 
 
 class Failure(NamedTuple):
@@ -89,6 +123,7 @@ class Created(_Change, frozen=True, tag=1):
     topic: str
     topic_id: int
     version: int
+    tokens: list[Range] = []
 
 
 class Deleted(_Change, frozen=True, tag=2):
@@ -115,6 +150,10 @@ class Scanned(_Change, frozen=True, tag=4):
     """Packed `Columns`."""
     dedup_ids: dict[bytes, int] = {}
     failed: dict[int, Failure] = {}
+    gaps: list[Range] | None = None
+    anchors: list[Anchor] | None = None
+    settings: SettingsCopy | None = None
+    """Each of these three replaces what the state has, unless it is None."""
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -180,14 +219,32 @@ Change: TypeAlias = Sought | Scanned | Locked | Requeued | Finished | Failed | M
 class PartitionState:
     """The unfinished jobs of a queue in one partition."""
 
-    __slots__ = ("blocked", "cursor", "dead", "delayed", "failed", "ready", "revived", "running")
+    __slots__ = (
+        "anchors",
+        "blocked",
+        "cursor",
+        "dead",
+        "delayed",
+        "failed",
+        "gaps",
+        "ready",
+        "revived",
+        "running",
+        "unreadable",
+    )
 
     def __init__(self) -> None:
         self.cursor = 0
+        self.gaps: list[Range] = []
+        """The offsets before the cursor that have not been read, because they were damaged. In ascending order."""
+        self.anchors: list[Anchor] = []
+        """An early one, and the latest."""
         self.ready = JobList()
         """With the time since which each has been ready."""
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
+        self.unreadable = JobList()
+        """Ready, but their messages cannot be read."""
         self.delayed = DueList()
         self.running: dict[int, Lock] = {}
         self.failed: dict[int, Failure] = {}
@@ -197,14 +254,19 @@ class PartitionState:
         messages that the topic no longer has."""
 
     @property
-    def waiting(self) -> tuple[JobList, JobList, JobList]:
+    def due(self) -> tuple[JobList, ...]:
+        """The lists of jobs that are shown as ready."""
+        return self.ready, self.blocked, self.unreadable
+
+    @property
+    def waiting(self) -> tuple[JobList, ...]:
         """The lists of jobs that wait for an attempt."""
-        return self.ready, self.blocked, self.delayed
+        return *self.due, self.delayed
 
     @property
     def waiting_count(self) -> int:
         """How many jobs wait for an attempt."""
-        return self.ready.count + self.blocked.count + self.delayed.count
+        return sum([jobs.count for jobs in self.waiting])
 
     @property
     def dead_count(self) -> int:
@@ -220,15 +282,25 @@ class PartitionState:
         """The state of a job; None if it is finished or has not been read."""
         if offset in self.running:
             return JobState.RUNNING
-        if self.ready.get(offset) or self.blocked.get(offset):
+        if any(jobs.get(offset) for jobs in self.due):
             return JobState.READY
         if self.delayed.get(offset):
             return JobState.DELAYED
         return JobState.DEAD if offset in self.failed or any(one.get(offset) for one in self.dead.values()) else None
 
+    def has_read(self, offset: int) -> bool:
+        """Whether the queue has read the message at this offset."""
+        return 0 <= offset < self.cursor and not any(start <= offset < end for start, end in self.gaps)
+
+    def gaps_without(self, start: int, end: int) -> list[Range]:
+        """What would be left of the gaps without `[start, end)`."""
+        parts = [(Range(one.start, min(one.end, start)), Range(max(one.start, end), one.end)) for one in self.gaps]
+        return [part for pair in parts for part in pair if part.start < part.end]
+
     def start_offset(self) -> int:
-        """The offset of the first message that the queue still needs."""
-        firsts = [jobs.first_offset() for jobs in self.waiting]
+        """The offset of the first message that the queue still needs, which a dead job does if its letter is lost."""
+        lists = [*self.waiting, *[jobs for destination, jobs in self.dead.items() if destination.is_lost]]
+        firsts = [jobs.first_offset() for jobs in lists] + [gap.start for gap in self.gaps[:1]]
         return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
 
     def take_out(self, offsets: list[int]) -> None:
@@ -243,7 +315,7 @@ class PartitionState:
             offsets = others
         if offsets and (offsets := self.ready.remove(offsets)):
             offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
-            for jobs in (self.delayed, self.blocked, *self.dead.values()):
+            for jobs in (self.delayed, self.blocked, self.unreadable, *self.dead.values()):
                 offsets = jobs.remove(offsets)
 
     def locks(self) -> list[Lock]:
@@ -265,6 +337,19 @@ class QueueState:
         self.dedup_ids: OrderedDict[bytes, int] = OrderedDict()
         """The time of the message that has each id, in the order in which they were read."""
         self.move: Move | None = None
+        self.settings: SettingsCopy | None = None
+        self.tokens = list(created.tokens)
+        """The tokens of the locks that it has had lately. Any other receipt may be for a message that was lost."""
+
+    def has_had_token(self, token: int) -> bool:
+        """Whether a lock of this queue is known to have had this token."""
+        return any(start <= token < end for start, end in self.tokens)
+
+    def _add_token(self, token: int) -> None:
+        if self.tokens and self.tokens[-1].end == token:
+            self.tokens[-1] = Range(self.tokens[-1].start, token + 1)
+        elif not self.has_had_token(token):
+            self.tokens = [*self.tokens[1 - _TOKEN_RANGES_MAX :], Range(token, token + 1)]
 
     def locks(self) -> list[Lock]:
         """The locks that hold jobs, in all partitions."""
@@ -285,6 +370,7 @@ class QueueState:
                 jobs = self.partitions[lock.partition]
                 jobs.take_out(list(lock.attempts))
                 jobs.running.update(dict.fromkeys(lock.attempts, lock))
+                self._add_token(lock.token)
             case Finished():
                 self._forget(self.partitions[change.partition], change.offsets)
             case Scanned():
@@ -307,6 +393,10 @@ class QueueState:
 
     def _add(self, jobs: PartitionState, change: Scanned) -> None:
         jobs.cursor = change.cursor
+        if change.gaps is not None:
+            jobs.gaps = change.gaps
+        jobs.anchors = change.anchors or jobs.anchors
+        self.settings = change.settings or self.settings
         if change.ready:
             jobs.ready.add(Columns.unpack(change.ready))
         if change.delayed:
@@ -331,7 +421,8 @@ class QueueState:
             return
         jobs.revived[change.destination].add(columns)
         if change.time_ms is not None:
-            jobs.dead[change.destination].remove(offsets)
+            for dead in jobs.dead.values():
+                dead.remove(offsets)
             ready = Columns()
             ready.append_run(offsets, change.time_ms)
             jobs.ready.add(ready)
@@ -339,6 +430,7 @@ class QueueState:
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
         for waiting in jobs.waiting:
             waiting.remove_range(0, change.end)
+        jobs.gaps = jobs.gaps_without(0, change.end)
         for copies in jobs.revived.values():
             copies.remove([offset for offset, _, _ in copies.entries() if jobs.state_of(offset) is None])
 
@@ -350,26 +442,31 @@ class QueueState:
             waiting.remove_range(start)
         for dead in jobs.dead.values():
             dead.remove_range(change.offset)
+        jobs.gaps = jobs.gaps_without(start, NEVER)
+        jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
             self.move = None
         if change.offset < jobs.cursor:
             self.dedup_ids.clear()  # otherwise messages that are read again would be duplicates of themselves
+            self.tokens = []
         jobs.cursor, self.version = change.offset, change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
         """The changes that rebuild this state. It must not change while they are being iterated."""
         number = self.number
-        yield Created(number, self.group, self.topic, self.topic_id, self.version)
+        yield Created(number, self.group, self.topic, self.topic_id, self.version, self.tokens)
         for index, jobs in self.partitions.items():
             for is_revived, lists in ((False, jobs.dead), (True, jobs.revived)):
                 for destination, letters in lists.items():
                     yield from (Buried(number, index, destination, piece, is_revived) for piece in letters.packed())
             yield from (Locked(number, lock) for lock in jobs.locks())
-            yield Scanned(number, index, jobs.cursor, failed=jobs.failed)
-            for ready in (jobs.blocked, jobs.ready):
+            yield Scanned(number, index, jobs.cursor, failed=jobs.failed, gaps=jobs.gaps, anchors=jobs.anchors)
+            for ready in (jobs.unreadable, jobs.blocked, jobs.ready):
                 yield from (Scanned(number, index, jobs.cursor, ready=piece) for piece in ready.packed())
             yield from (Scanned(number, index, jobs.cursor, delayed=piece) for piece in jobs.delayed.packed())
         ids = iter(self.dedup_ids.items())
         while piece_of_ids := dict(islice(ids, _IDS_PER_ROW)):
             yield Scanned(number, 0, self.partitions[0].cursor, dedup_ids=piece_of_ids)
+        if self.settings is not None:
+            yield Scanned(number, 0, self.partitions[0].cursor, settings=self.settings)
         yield Moving(number, self.move)

@@ -117,6 +117,14 @@ class StateLog:
         self._weight += len(data) + _ROW_WEIGHT
         if not self._needs_snapshot:
             self._pending.append(data)
+        self._write_soon()
+
+    def rewrite(self) -> None:
+        """Store a snapshot soon, because the state has been changed in a way for which there is no row."""
+        self._needs_snapshot, self._pending = True, []
+        self._write_soon()
+
+    def _write_soon(self) -> None:
         if self._timer is None and not self.is_closed:
             self._timer = self._loop.call_later(QUEUE_WRITE_DELAY_S, self._write_late)
 
@@ -156,7 +164,7 @@ class StateLog:
             self._is_failing = False
             for future in waiting:
                 set_outcome(future, None, None)
-            if not self._waiting and (self._timer is not None or not self._pending):
+            if not self._waiting and (self._timer is not None or not (self._pending or self._needs_snapshot)):
                 self._writer = None
                 return
 

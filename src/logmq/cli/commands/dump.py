@@ -161,6 +161,8 @@ def _readable(value: Any) -> Any:
         return _readable(msgspec.structs.asdict(value))
     if hasattr(value, "_asdict"):
         return _readable(value._asdict())
+    if isinstance(value, list):
+        return list(map(_readable, value))
     if isinstance(value, dict):
         return {_text_of(key, None) if isinstance(key, bytes) else key: _readable(one) for key, one in value.items()}
     return value

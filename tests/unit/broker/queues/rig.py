@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -27,6 +27,8 @@ from logmq.records.records import BatchRecord
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import specs_of
 from logmq.storage.local.meta import SqliteMeta
+from logmq.storage.local.names import META
+from logmq.storage.local.recovery.found_topics import find_topics
 from logmq.storage.local.store import LocalStore
 from logmq.testing.faults import Faults, with_faults
 
@@ -117,6 +119,7 @@ class Rig:
 
 class SingleRig(Rig):
     def __init__(self, random: Random, directory: Path) -> None:
+        self._random, self._directory = random, directory
         self.disk = SimulatedDisk(random)
         self.faults = Faults()
         self.config = Config(retention_check_interval_ms=1000)
@@ -140,6 +143,36 @@ class SingleRig(Rig):
             self.disk = self.disk.crash()
         else:
             await self.stop()
+        await self.start()
+
+    async def files(self) -> dict[str, bytes]:
+        """Stop the broker, copy its files including `meta.sqlite`, and start it again."""
+        await self.stop()
+        await self.meta.close()
+        files = {name: self.disk.content(name) for name in self.disk.sizes()}
+        files |= {path.name: path.read_bytes() for path in self._directory.glob(f"{META}*")}
+        await self._start_on(files)
+        return files
+
+    async def restart_on(self, files: Mapping[str, bytes]) -> None:
+        """Replace the broker by one that has only these files."""
+        await self.stop()
+        await self.meta.close()
+        await self._start_on(files)
+
+    async def _start_on(self, files: Mapping[str, bytes]) -> None:
+        await asyncio.sleep(1)
+        self.disk = SimulatedDisk(self._random)
+        for path in self._directory.glob(f"{META}*"):
+            path.unlink()
+        for name, data in files.items():
+            if name.startswith(META):
+                (self._directory / name).write_bytes(data)
+            else:
+                self.disk.create(name).write_at(0, [data])
+        self.meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), self.clock)
+        await self.meta.raise_log_ids(self.clock.now_ms())
+        await find_topics(self.meta, self.disk, self.config, self.clock.now_ms())
         await self.start()
 
     async def maintain(self, seconds: int = 3) -> None:

@@ -19,7 +19,7 @@ from tests.unit.broker.queues.rig import (
 
 from logmq.broker.queues import state_log
 from logmq.broker.queues.jobs import Outcome
-from logmq.errors import PartitionUnreadable, Unavailable, UnknownJob, UnknownTopic
+from logmq.errors import LockLost, PartitionUnreadable, Unavailable, UnknownTopic
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records.batches import Compression, header_at, with_body, with_producer
 from logmq.records.records import BatchRecord, encode
@@ -101,7 +101,7 @@ async def test_a_queue_ends_with_its_topic(rig: Rig) -> None:
     await rig.create()
     await rig.send(b"new")
     await rig.broker.queues.open(GROUP, TOPIC)
-    with pytest.raises(UnknownJob):
+    with pytest.raises(LockLost):
         await rig.ack(*old)
     assert await rig.values() == [b"new"]
 

@@ -194,10 +194,10 @@ async def list_queues_of_group(request: Request) -> Response:
 async def describe_queue(request: Request) -> Response:
     """Describe a queue with its counts, partitions and workers."""
     broker, (group, topic) = context_of(request).broker, queue_of(request)
-    broker.topics.get(topic)
     for report in await broker.queues.reports(group):
         if report.topic == topic:
             return answer_json(_answer(report))
+    broker.topics.get(topic)
     raise UnknownQueue(group, topic)
 
 

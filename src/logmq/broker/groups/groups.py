@@ -35,6 +35,7 @@ class QueueHost(Protocol):
     """The broker, as far as share groups need it."""
 
     queue_registry: QueueRegistry
+    started_ms: int
 
     @property
     def queues(self) -> Queues:

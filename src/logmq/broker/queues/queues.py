@@ -43,7 +43,7 @@ from logmq.limits import (
     JOBS_TAKEN_MAX,
     JOBS_TAKEN_SIZE,
 )
-from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicPartition
+from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.peers.failures import EncodedError, error_of, failure_of
 from logmq.storage.engine import LogStore
 from logmq.turns import uninterrupted
@@ -175,6 +175,17 @@ class Queues:
     @routed("queues.open")
     async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
         await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
+
+    async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
+        """Replace a Kafka group's queue that the broker has lost. At `latest` it would skip the jobs sent since then.
+
+        Does nothing for a group that starts elsewhere, or if no data was ever lost. Raises: as `seek`.
+        """
+        epochs = self._broker.epochs
+        if epochs.loss.epoch and self.settings_of(group).start == "latest":
+            ends = {index: epochs.end_of(epochs.loss.epoch - 1, topic, index) for index in range(topic.partition_count)}
+            if offsets := {index: end.offset for index, end in ends.items() if end is not None}:
+                await self.seek(group, topic.name, offsets, is_kafka=True)
 
     async def take(self, group: str, request: TakeRequest) -> list[Taken]:
         """Lock jobs for a worker; empty if none was ready within `wait_ms`. Missing queues are created.

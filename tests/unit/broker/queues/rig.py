@@ -171,7 +171,6 @@ class SingleRig(Rig):
             else:
                 self.disk.create(name).write_at(0, [data])
         self.meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), self.clock)
-        await self.meta.raise_log_ids(self.clock.now_ms())
         await find_topics(self.meta, self.disk, self.config, self.clock.now_ms())
         await self.start()
 

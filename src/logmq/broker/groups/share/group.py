@@ -58,6 +58,8 @@ class ShareMember(Struct):
     previous_epoch: int = JOINING_EPOCH
     deadline_ms: int = 0
     size: int = 0
+    has_outlived_broker: bool = False
+    """Whether it has had the same subscription since before the broker started."""
 
 
 class ShareGroup:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -20,16 +21,24 @@ from logmq.broker.groups.share.group import (
     ShareHeartbeat,
     ShareResult,
 )
-from logmq.errors import GroupInUse, InvalidTopicName, NotCoordinator, UnknownTopic
+from logmq.errors import GroupHasMembers, GroupInUse, InvalidTopicName, NotCoordinator, UnknownTopic
 from logmq.limits import GROUP_MEMBER_COUNT_MAX, GROUP_MEMBER_SIZE_MAX
 from logmq.model import TopicPartition
 from logmq.turns import in_turns
+
+_RETURN_TIME_MS = 10 * 60_000
+"""For so long after a start, a member that the group does not know is taken for one from before the start."""
 
 
 class ShareGroups(GroupType[ShareGroup]):
     """Answers the members of share groups. A group whose workers are not Kafka clients has queues, but no members."""
 
     name = SHARE
+
+    @cached_property
+    def _returning(self) -> set[int]:
+        """The hashes of the members from before the start that have been told to join again."""
+        return set()
 
     async def heartbeat(self, name: str, beat: ShareHeartbeat, may_read: Callable[[str], bool]) -> ShareResult:
         """Let a member join, stay or leave, and create the queues for those of its topics that it may read.
@@ -38,22 +47,38 @@ class ShareGroups(GroupType[ShareGroup]):
         Raises: GroupInUse, TooManyQueues, NotCoordinator, CoordinatorLoading, DiskFull, Unavailable.
         """
         if (refused := self._check(name, beat)) is not None:
+            if refused.refusal is GroupRefusal.UNKNOWN_MEMBER:
+                self._note_returning(name, beat)
             return refused
         if beat.epoch == LEAVING_EPOCH:
             self.groups[name].remove(beat.member_id)
             self._count(self.groups[name])
             return ShareResult(epoch=LEAVING_EPOCH)
         topics = self.groups[name].members[beat.member_id].topics if beat.topics is None else beat.topics
-        assignment = await self._open_queues(name, topics, may_read)
+        has_outlived = self._has_outlived_broker(name, beat)
+        assignment = await self._open_queues(name, topics, may_read, since_loss=has_outlived)
         if (refused := self._check(name, beat)) is not None:  # the group may have changed in the meantime
             return refused
         group = self.groups.setdefault(name, ShareGroup(name))
         settings = self.coordinator.host.queues.settings_of(name)
         deadline_ms = self._now_ms() + settings.session_timeout_ms
         result = group.heartbeat(beat, assignment, deadline_ms)
+        group.members[beat.member_id].has_outlived_broker = has_outlived
+        self._returning.discard(hash((name, beat.member_id)))
         self._count(group)
         self._wake_by(name, deadline_ms, lambda: self._tick(group))
         return replace(result, interval_ms=min(settings.heartbeat_interval_ms, settings.session_timeout_ms // 2))
+
+    def _note_returning(self, name: str, beat: ShareHeartbeat) -> None:
+        is_early = self._now_ms() < self.coordinator.host.started_ms + _RETURN_TIME_MS
+        if is_early and len(self._returning) < GROUP_MEMBER_COUNT_MAX:
+            self._returning.add(hash((name, beat.member_id)))
+
+    def _has_outlived_broker(self, name: str, beat: ShareHeartbeat) -> bool:
+        member = self.groups[name].members.get(beat.member_id) if name in self.groups else None
+        if member is None:
+            return hash((name, beat.member_id)) in self._returning
+        return member.has_outlived_broker and beat.topics in (None, member.topics)
 
     def _check(self, name: str, beat: ShareHeartbeat) -> ShareResult | None:
         """The answer to a heartbeat that must be refused. Raises: GroupInUse, NotCoordinator."""
@@ -78,7 +103,9 @@ class ShareGroups(GroupType[ShareGroup]):
             return None
         return ShareResult(GroupRefusal.GROUP_FULL, reason)
 
-    async def _open_queues(self, name: str, topics: Iterable[str], may_read: Callable[[str], bool]) -> PartitionCounts:
+    async def _open_queues(
+        self, name: str, topics: Iterable[str], may_read: Callable[[str], bool], *, since_loss: bool
+    ) -> PartitionCounts:
         """Create the missing queues for these topics, and return the partitions of the topics that exist."""
         host, assignment = self.coordinator.host, {}
         async for topic_name in in_turns(sorted(topics)):
@@ -88,6 +115,9 @@ class ShareGroups(GroupType[ShareGroup]):
                     continue
                 known = host.queue_registry.of_group(name).get(topic_name)
                 if (known is None or known.topic_id != topic.id) and may_read(topic_name):
+                    if since_loss and known is None:
+                        with suppress(GroupHasMembers):  # another member was quicker
+                            await host.queues.start_at_loss(name, topic)
                     await host.queues.open(name, topic_name, is_kafka=True)
                 assignment[topic.id] = topic.partition_count
         return assignment

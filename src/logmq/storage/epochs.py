@@ -10,7 +10,7 @@ These are the leader epochs of Kafka's protocol (KIP-101, KIP-320). Their number
 copy of a directory cannot know which ones were used after it was made.
 
 A start that may have lost data also records a `Loss`, which ends the memberships and transactions from before it.
-A cluster never loses what it has shown, so it stays in one epoch.
+No leader of a cluster removes what another one has shown, so a cluster stays in one epoch.
 
 This module does no I/O and reads no clock.
 """

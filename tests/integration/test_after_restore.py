@@ -233,5 +233,7 @@ def test_a_durable_stream_refuses_an_offset_whose_data_was_lost(broker: Restorab
     assert httpx.head(url).headers["Stream-Next-Offset"] == kept
     assert httpx.post(url, content="new", headers=text).headers["Stream-Next-Offset"] > lost > kept
     assert httpx.get(url, params={"offset": lost}).status_code == 410
+    fork = {"Stream-Forked-From": "/streams/chat", "Stream-Fork-Offset": lost}
+    assert httpx.put(f"{url}-fork", headers=fork).status_code == 410
     assert httpx.get(url, params={"offset": kept}).text == "new"
     assert httpx.get(url, headers={"If-None-Match": tag}).text == "keptnew"

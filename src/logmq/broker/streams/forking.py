@@ -35,6 +35,8 @@ class ForkSpec(NamedTuple):
     source: str
     offset: int | None
     sub_offset: int
+    epoch: int = 0
+    """The epoch that came with the offset."""
 
 
 class Branch(NamedTuple):
@@ -57,6 +59,7 @@ async def branch_of(streams: Streams, request: ForkSpec, content_type: str | Non
         raise DeletedSource(str(deleted)) from None
     if content_type is not None and media_type(content_type) != media_type(source.row.content_type):
         raise OtherType("source", source.row.content_type)
+    streams.check_not_lost(source, request.offset or 0, request.epoch)
     bounds = streams.broker.records.bounds(TopicPartition(source.name, 0))
     end = bounds.last_stable_offset if request.offset is None else request.offset - source.row.base
     if end > bounds.last_stable_offset:

@@ -90,10 +90,12 @@ def _fork_of(request: Request) -> ForkSpec | None:
         if offset is not None or sub_offset is not None:
             raise InvalidInput("the stream to fork from is missing", "Stream-Forked-From")
         return None
+    at, epoch = (None, 0) if offset is None else (0, 0) if offset == START else parse_offset(offset)
     return ForkSpec(
         unquote(source.partition("?")[0]).rpartition("/")[2],
-        None if offset is None else 0 if offset == START else parse_offset(offset)[0],
+        at,
         0 if sub_offset is None else stream_headers.number(sub_offset, "Stream-Fork-Sub-Offset"),
+        epoch,
     )
 
 

@@ -11,6 +11,7 @@ A snapshot of a file system or a disk keeps all of this. Whoever rolls one back 
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
@@ -103,8 +104,8 @@ class Continuity:
         return None
 
     def _identify_files(self) -> dict[str, str]:
-        names = [name for name in self._directory.sizes() if name == SEAL or parse_journal(name) is not None]
-        found = {name: (self._directory.path / name).stat() for name in names}
+        with os.scandir(self._directory.path) as entries:
+            found = {one.name: one.stat() for one in entries if one.name == SEAL or parse_journal(one.name) is not None}
         return {
             name: f"{stat.st_ino} {stat.st_ctime_ns}" if name == SEAL else str(stat.st_ino)
             for name, stat in found.items()
@@ -132,7 +133,7 @@ class Continuity:
         """Store the epoch. A full disk must not prevent the start, so then the next start repeats this one's work."""
         epochs = self._store.epochs
         try:
-            if SEAL not in self._identify_files():
+            if not (self._directory.path / SEAL).exists():
                 self._directory.create(SEAL).close()
                 self._directory.sync_names()
             history = _History(epochs.ends or {}, self._identify_files() if is_sealed else None)

@@ -10,6 +10,7 @@ from logmq.storage.local.backup import format
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError, BytesLost
 from logmq.storage.local.backup.restore import verify
+from logmq.storage.objects.contract import ObjectMissing
 
 T = TopicPartition("t", 0)
 
@@ -148,3 +149,38 @@ async def test_a_damaged_index_of_the_broker_is_repaired_and_backed_up(site):
     host, outcome = await site.restore()
     assert outcome.findings() == []
     assert await host.read(T) == [b"".join(map(frame, range(25))) * 2]
+
+
+@pytest.mark.parametrize("fault", ["flipped", "cut", "missing"])
+async def test_a_wrong_response_is_not_taken_for_a_damaged_object(site, fault):
+    """The first response for each range of a pack is wrong, in a restore and in a check."""
+    await site.ship("t", *[frame(number)[4:] for number in range(100)])
+    get, asked = site.bucket.get, set()
+
+    async def unreliable_get(name, start, size):
+        data = await get(name, start, size)
+        request = name if fault == "missing" else (name, start, size)
+        if request in asked or not name.startswith("packs/"):
+            return data
+        asked.add(request)
+        if fault == "missing":
+            raise ObjectMissing(name)
+        return data[:25] if fault == "cut" else data[:25] + bytes([data[25] ^ 1]) + data[26:]
+
+    site.bucket.get = unreliable_get
+    host, outcome = await site.restore()
+    assert (outcome.findings(), await host.state()) == ([], await site.host.state())
+    asked.clear()
+    assert (await verify(site.bucket, await find_point(site.bucket))).findings() == []
+
+
+async def test_a_store_that_corrupts_every_response_ends_the_restore_instead_of_leaving_holes(site):
+    await site.ship("t", *[frame(number)[4:] for number in range(100)])
+    get, rng = site.bucket.get, Random(0)
+
+    async def corrupting_get(name, start, size):
+        return rng.randbytes(size) if name.startswith("packs/") else await get(name, start, size)
+
+    site.bucket.get = corrupting_get
+    with pytest.raises(BackupError, match="different bytes"):
+        await site.restore()

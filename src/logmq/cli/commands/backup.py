@@ -33,7 +33,7 @@ from logmq.storage.local.backup import restore as restoring
 from logmq.storage.local.backup.catalog import list_objects
 from logmq.storage.local.backup.format import STATES, BackupError
 from logmq.storage.local.backup.ownership import check_generation, claim
-from logmq.storage.local.backup.stores import connect_to_write, giving_up
+from logmq.storage.local.backup.stores import giving_up, open_to_write, prepare_to_write
 from logmq.storage.statistics import BackupStatistics
 
 
@@ -57,7 +57,9 @@ def backup(context: click.Context, url: str | None, server: Address) -> None:
 
 
 async def _copy(server: Address, url: str) -> None:
-    objects = giving_up(await connect_to_write(url))
+    store = open_to_write(url)
+    await prepare_to_write(store, url)
+    objects = giving_up(store)
     if await list_objects(objects, STATES):
         raise BackupError(f"{url} has a backup already, which is never overwritten: choose another path")
     token = token_hex(8)

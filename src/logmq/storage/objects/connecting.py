@@ -15,25 +15,30 @@ _PROBE = b"LogMQ looks whether it may write here"
 
 
 async def connect(url: str, *, to_read: bool = False) -> Objects:
-    """Connect to an address, and test it by writing, reading, listing and deleting an object.
+    """Open the store at an address, and `probe` it. Raises: StartupError."""
+    objects = open_objects(url)
+    await probe(objects, url, to_read=to_read)
+    return objects
+
+
+async def probe(objects: Objects, url: str, *, to_read: bool = False) -> None:
+    """Test a store by writing, reading, listing and deleting an object.
 
     With `to_read` nothing is written: it is only tested whether the store can be listed.
 
-    Raises: StartupError: the address is invalid, or the store does not work as it must.
+    Raises: StartupError: the store does not work as it must.
     """
-    objects = open_objects(url)
     name = f"probe/{uuid4().hex}"
     try:
         if to_read:
             await objects.names("probe/")
-            return objects
+            return
         await objects.put(name, _PROBE)
         if await objects.get(name, 0, 1000) != _PROBE or await objects.names("probe/") == []:
             raise StartupError(f"the object store at {url} did not return a test object that was just written to it")
         await objects.delete([name])
     except (ServiceTimeout, ObjectMissing) as error:
         raise StartupError(f"the object store at {url} cannot be used: {error}") from error
-    return objects
 
 
 def open_objects(url: str) -> Objects:

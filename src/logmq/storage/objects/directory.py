@@ -1,6 +1,9 @@
 """`Objects` in a directory (`file://`), for example on NFS.
 
 obstore has this too, but does not sync an object to the disk before `put` returns.
+
+When a volume is unmounted, its path is missing or leads to an empty directory on the local disk. So the first write
+leaves the file `.logmq` in the directory. Once that has been seen, a directory without it is a store that is away.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from logmq.model import Octets
 from logmq.storage import system
 from logmq.storage.objects.contract import ObjectMissing, ServiceTimeout
 
+_MARK = ".logmq"
 _MKDIR_COUNT_MAX = 10
 """How often a directory is made for one object. A broken link in its path looks like a removal each time."""
 
@@ -24,8 +28,11 @@ _MKDIR_COUNT_MAX = 10
 class DirectoryObjects:
     """A shared directory. An object is a file that gets its name once it is complete and synced."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_private: bool = False, is_marked: bool = False) -> None:
+        """`is_private` keeps other users out of what is created. `is_marked` says that it was written to before."""
         self._path = path
+        self._is_private = is_private
+        self._is_marked = is_marked
         self._synced_directories: set[Path] = set()
         """Directories whose own names have been synced."""
         self._is_path_synced = False
@@ -38,6 +45,9 @@ class DirectoryObjects:
             raise ServiceTimeout(f"writing {name}: {error}") from error
 
     def _put(self, name: str, parts: Sequence[Octets]) -> None:
+        self._check_mark()
+        if not self._is_marked:
+            self._mark()
         target = self._path / name
         new = target.with_name(f".{target.name}.{uuid4().hex}")
         try:
@@ -52,6 +62,24 @@ class DirectoryObjects:
         new.rename(target)
         _sync_names(target.parent)
         self._sync_new_directories(target.parent)
+        self._check_mark()
+
+    def _check_mark(self) -> None:
+        """Check that the directory is still the store. Raises: OSError."""
+        if (self._path / _MARK).exists():
+            self._is_marked = True
+        elif self._is_marked:
+            raise OSError(
+                f"{self._path / _MARK} is gone: mount the volume again, or create this file if you have emptied the"
+                " directory on purpose"
+            )
+
+    def _mark(self) -> None:
+        with suppress(FileExistsError):
+            self._path.mkdir(0o700 if self._is_private else 0o777, parents=True)
+        (self._path / _MARK).touch()
+        _sync_names(self._path)
+        self._is_marked = True
 
     def _create(self, path: Path) -> BinaryIO:
         """Open a new file, making its directory if need be. While that is empty, any broker may remove it again."""
@@ -59,8 +87,9 @@ class DirectoryObjects:
             with suppress(FileNotFoundError):
                 return path.open("wb")
             self._synced_directories.clear()
-            with suppress(FileExistsError):  # unlike `exist_ok`, also if it is gone by now
-                path.parent.mkdir(parents=True)
+            for parent in reversed(path.relative_to(self._path).parents[:-1]):
+                with suppress(FileExistsError, FileNotFoundError):
+                    (self._path / parent).mkdir(0o750 if self._is_private else 0o777)
         return path.open("wb")
 
     def _sync_new_directories(self, directory: Path) -> None:
@@ -78,15 +107,17 @@ class DirectoryObjects:
         """See `Objects.get`."""
         try:
             return await asyncio.to_thread(self._get, name, start, size)
-        except FileNotFoundError as error:
-            raise ObjectMissing(name) from error
         except OSError as error:
             raise ServiceTimeout(f"reading {name}: {error}") from error
 
     def _get(self, name: str, start: int, size: int) -> bytes:
-        with (self._path / name).open("rb") as file:
-            file.seek(start)
-            return file.read(size)
+        try:
+            with (self._path / name).open("rb") as file:
+                file.seek(start)
+                return file.read(size)
+        except FileNotFoundError as error:
+            self._check_mark()
+            raise ObjectMissing(name) from error
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""
@@ -100,6 +131,7 @@ class DirectoryObjects:
         for directory, _, files in os.walk(self._path / prefix, onerror=_raise_unless_gone):
             parent = Path(directory).relative_to(self._path)
             found += [str(parent / file) for file in files if file[0] != "."]
+        self._check_mark()
         return sorted(found)
 
     async def delete(self, names: Iterable[str]) -> None:
@@ -111,6 +143,7 @@ class DirectoryObjects:
             raise ServiceTimeout(f"deleting {len(name_list)} objects: {error}") from error
 
     def _delete(self, names: list[str]) -> None:
+        self._check_mark()
         for name in names:
             (self._path / name).unlink(missing_ok=True)
         for directory in {(self._path / name).parent for name in names}:

@@ -60,10 +60,12 @@ def explain(error: BaseException) -> str:
     return first_line
 
 
-def is_missing_bucket(error: BaseException) -> bool:
-    """Whether the whole bucket is missing, rather than one object."""
+def is_missing_object(error: BaseException) -> bool:
+    """Whether one object is missing, rather than the whole bucket."""
     code = _CODE.search(str(error))
-    return code is not None and _ADVICE.get(code[1]) == _NO_BUCKET
+    if code is not None and _ADVICE.get(code[1]) == _NO_BUCKET:
+        return False
+    return isinstance(error, FileNotFoundError) or "404 Not Found" in str(error)
 
 
 def is_refusal(error: BaseException) -> bool:

@@ -1,27 +1,48 @@
-"""`Objects` in any store that obstore supports (`s3://`, `gs://`, `az://`), with the usual credentials."""
+"""`Objects` in any store that obstore supports (`s3://`, `gs://`, `az://`), with the usual credentials.
+
+A request times out when it makes no progress, not because it is large and the link is slow. A download shows its
+progress. The client reports none for an upload, so that gets the time that earlier uploads suggest for its size.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import obstore
 from obstore.exceptions import BaseError
 from obstore.store import ObjectStore, from_url
 
 from logmq.errors import StartupError
+from logmq.limits import KIB
 from logmq.model import Octets
 from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.objects.credentials import check, without_credentials
-from logmq.storage.objects.errors import explain, is_missing_bucket, is_past_end
+from logmq.storage.objects.errors import explain, is_missing_object, is_past_end
 
 if TYPE_CHECKING:
-    from obstore.store import RetryConfig
+    from obstore.store import ClientConfig, RetryConfig
 
-_TIMEOUT_S = 30.0
-_RETRIES: RetryConfig = {"max_retries": 2, "retry_timeout": timedelta(seconds=_TIMEOUT_S)}
+_STALL_S = 30.0
+"""How long a request may go without progress."""
+_CHUNK_SIZE = 64 * KIB
+"""The bytes of a download that count as progress."""
+_FIRST_RATE, _RATE_MIN = 32 * KIB, 1 * KIB
+"""The bytes per second that an upload must reach before any was measured, and on the slowest link."""
+_RATE_MARGIN = 8
+"""An upload may be this many times slower than the last one, as it may have to share the link."""
+_MEASURED_SIZE_MIN = 64 * KIB
+"""The time of a smaller upload is latency."""
+_BULK_COUNT_MAX = 1000
+_SINGLE_DELETES_MAX = 8
+
+_CLIENT: ClientConfig = {"timeout": "1d", "allow_http": True}
+"""The client's own timeout is for the whole request, and cannot be turned off."""
+_RETRIES: RetryConfig = {"max_retries": 2, "retry_timeout": timedelta(seconds=_STALL_S)}
 """Only a few, as callers retry for as long as it takes."""
 
 
@@ -29,62 +50,107 @@ def open_remote(url: str) -> Objects:
     """The store at an address, to which nothing is sent yet. Raises: StartupError."""
     check(url, os.environ)
     try:
-        store = from_url(
-            without_credentials(url),
-            client_options={"timeout": f"{_TIMEOUT_S:g}s", "allow_http": True},
-            retry_config=_RETRIES,
-        )
-        return RemoteObjects(store)
+        store = without_bulk_delete = _open(url)
     except (BaseError, ValueError) as error:
         raise StartupError(
             f"{url!r} is not the address of an object store: write s3://bucket/path, gs://..., az://... or"
             f" file:///directory ({error})"
         ) from error
+    with suppress(BaseError, ValueError):  # only the client for S3 has this option
+        without_bulk_delete = _open(url, disable_bulk_delete=True)
+    return RemoteObjects(store, without_bulk_delete)
+
+
+def _open(url: str, **options: Any) -> ObjectStore:
+    store: ObjectStore = from_url(without_credentials(url), client_options=_CLIENT, retry_config=_RETRIES, **options)
+    return store
+
+
+@asynccontextmanager
+async def _request(action: str, timeout_s: float) -> AsyncIterator[asyncio.Timeout]:
+    """Limit the time of a request, and translate its errors. Raises: ServiceTimeout."""
+    try:
+        async with asyncio.timeout(timeout_s) as deadline:
+            yield deadline
+    except TimeoutError as error:
+        raise ServiceTimeout(f"{action}: the object store does not answer (no answer in time)") from error
+    except (BaseError, OSError) as error:
+        raise ServiceTimeout(f"{action}: {explain(error)}") from error
+
+
+def _note_progress(deadline: asyncio.Timeout) -> None:
+    if not deadline.expired():
+        deadline.reschedule(asyncio.get_running_loop().time() + _STALL_S)
 
 
 class RemoteObjects:
     """A bucket, or a prefix in one."""
 
-    def __init__(self, store: ObjectStore) -> None:
+    def __init__(self, store: ObjectStore, without_bulk_delete: ObjectStore) -> None:
         self._store = store
+        self._without_bulk_delete = without_bulk_delete
+        self._rate: float = _FIRST_RATE
+        """The bytes per second below which an upload is taken to be stuck."""
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """See `Objects.put`. After a timeout the next attempt gets more time, as the link may have become slower."""
+        loop, size = asyncio.get_running_loop(), sum(map(len, parts))
+        began_s = loop.time()
         try:
-            await obstore.put_async(self._store, name, parts, use_multipart=False)
-        except (BaseError, OSError) as error:
-            raise ServiceTimeout(f"writing {name}: {explain(error)}") from error
+            async with _request(f"writing {name}", _STALL_S + size / self._rate):
+                await obstore.put_async(self._store, name, parts, use_multipart=False)
+        except ServiceTimeout as error:
+            if isinstance(error.__cause__, TimeoutError):
+                self._measure(size, loop.time() - began_s)
+            raise
+        self._measure(size, loop.time() - began_s)
+
+    def _measure(self, size: int, seconds: float) -> None:
+        if size >= _MEASURED_SIZE_MIN and seconds > 0:
+            self._rate = max(_RATE_MIN, size / seconds / _RATE_MARGIN)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
-        try:
-            return bytes(await obstore.get_range_async(self._store, name, start=start, length=size))
-        except FileNotFoundError as error:
-            if is_missing_bucket(error):
-                raise ServiceTimeout(f"reading {name}: {explain(error)}") from error
-            raise ObjectMissing(name) from error
-        except (BaseError, OSError) as error:
-            if is_past_end(error):
-                return b""
-            raise ServiceTimeout(f"reading {name}: {explain(error)}") from error
+        chunks = []
+        async with _request(f"reading {name}", _STALL_S) as deadline:
+            try:
+                response = await obstore.get_async(self._store, name, options={"range": (start, start + size)})
+                async for chunk in response.stream(_CHUNK_SIZE):
+                    chunks.append(chunk)
+                    _note_progress(deadline)
+            except (BaseError, OSError) as error:
+                if is_missing_object(error):
+                    raise ObjectMissing(name) from error
+                if not is_past_end(error):
+                    raise
+        return b"".join(chunks)
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""
         found: list[str] = []
-        try:
+        async with _request(f"listing {prefix}", _STALL_S) as deadline:
             async for page in obstore.list(self._store, prefix.rstrip("/")):
                 found += [one["path"] for one in page]
-        except (BaseError, OSError) as error:
-            raise ServiceTimeout(f"listing {prefix}: {explain(error)}") from error
+                _note_progress(deadline)
         return found
 
     async def delete(self, names: Iterable[str]) -> None:
         """See `Objects.delete`."""
         name_list = list(names)
-        try:
-            if name_list:
-                await obstore.delete_async(self._store, name_list)
-        except FileNotFoundError:
-            return
-        except (BaseError, OSError) as error:
-            raise ServiceTimeout(f"deleting {len(name_list)} objects: {explain(error)}") from error
+        async with _request(f"deleting {len(name_list)} objects", _STALL_S) as deadline:
+            for start in range(0, len(name_list), _BULK_COUNT_MAX):
+                some = name_list[start : start + _BULK_COUNT_MAX]
+                try:
+                    await obstore.delete_async(self._store, some)
+                except (BaseError, OSError):  # the store has no bulk delete, or it ends at the first missing object
+                    await self._delete_singly(some, deadline)
+                _note_progress(deadline)
+
+    async def _delete_singly(self, names: list[str], deadline: asyncio.Timeout) -> None:
+        for start in range(0, len(names), _SINGLE_DELETES_MAX):
+            some = names[start : start + _SINGLE_DELETES_MAX]
+            requests = [obstore.delete_async(self._without_bulk_delete, name) for name in some]
+            for result in await asyncio.gather(*requests, return_exceptions=True):
+                if isinstance(result, BaseException) and not is_missing_object(result):
+                    raise result
+            _note_progress(deadline)

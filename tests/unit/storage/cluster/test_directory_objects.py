@@ -54,17 +54,17 @@ async def test_nothing_is_synced_above_the_share(
     """The file system there may not know syncs, as that of an automounter."""
     monkeypatch.setattr(Path, "is_mount", lambda path: path == tmp_path / "share")
     await DirectoryObjects(tmp_path / "share/objects").put("1", b"one")
-    assert synced == inodes(tmp_path / "share/objects/1", tmp_path / "share/objects", tmp_path / "share")
+    assert {*synced} == {*inodes(tmp_path / "share/objects/1", tmp_path / "share/objects", tmp_path / "share")}
 
 
 async def test_a_store_may_be_below_an_unreadable_directory(tmp_path: Path) -> None:
     """Such as a /home that users may only pass through. The error is injected because root may read everything."""
     objects, open_ = DirectoryObjects(tmp_path / "objects"), os.open
 
-    def refusing(path: Path, flags: int) -> int:
+    def refusing(path: Path, *arguments: int) -> int:
         if path == tmp_path:
             raise PermissionError
-        return open_(path, flags)
+        return open_(path, *arguments)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "open", refusing)
@@ -140,3 +140,22 @@ async def test_an_unreadable_directory_is_not_taken_for_empty(
     with pytest.MonkeyPatch.context() as patch, pytest.raises(ServiceTimeout, match=os.strerror(code)):
         patch.setattr(os, "scandir", refusing)
         await objects.names("wal/")
+
+
+@pytest.mark.parametrize("is_mount_point", [False, True])
+async def test_an_unmounted_store_is_away_and_not_empty(tmp_path: Path, is_mount_point: bool) -> None:
+    """Nothing is written to the local disk, and no object counts as missing, also for a client that only reads."""
+    path = tmp_path / "volume"
+    objects, reader = DirectoryObjects(path), DirectoryObjects(path)
+    await objects.put("wal/1", b"one")
+    assert await reader.names("wal/") == ["wal/1"]
+    path.rename(tmp_path / "unmounted")
+    if is_mount_point:
+        path.mkdir()
+    for request in (objects.put("wal/2", b""), objects.delete(["wal/1"]), reader.get("wal/1", 0, 3), reader.names("")):
+        with pytest.raises(ServiceTimeout, match="mount the volume again"):
+            await request
+    assert (path.exists(), list(path.glob("*"))) == (is_mount_point, [])
+    (tmp_path / "unmounted").rename(path)
+    await objects.put("wal/2", b"two")
+    assert await reader.names("wal/") == ["wal/1", "wal/2"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.storage.objects.errors import explain, is_missing_bucket
+from logmq.storage.objects.errors import explain, is_missing_object
 
 _DUMP = '\n\nDebug source:\nGeneric { inner: Os { code: 111, message: "Connection refused" } }'
 
@@ -38,6 +38,6 @@ def test_anything_else_is_its_first_line() -> None:
 
 def test_a_bucket_that_is_not_there_is_no_missing_object() -> None:
     """S3 and Azure have their own codes for it."""
-    assert is_missing_bucket(_error("NoSuchBucket"))
-    assert is_missing_bucket(_error("ContainerNotFound"))
-    assert not is_missing_bucket(_error("NoSuchKey"))
+    assert not is_missing_object(FileNotFoundError(_error("NoSuchBucket")))
+    assert not is_missing_object(FileNotFoundError(_error("ContainerNotFound")))
+    assert is_missing_object(FileNotFoundError(_error("NoSuchKey")))

@@ -7,8 +7,10 @@ vanished is found by listing again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from itertools import accumulate
 
 from msgspec import Struct
@@ -24,8 +26,10 @@ from logmq.storage.local.backup.format import (
     ObjectName,
     Piece,
     Point,
+    StoreUnusable,
     data_position,
     decode_header,
+    has_intact_header,
     parse_names,
     recent_name,
 )
@@ -33,6 +37,8 @@ from logmq.storage.objects.contract import ObjectMissing, Objects
 
 _FIRST_READ_SIZE = 16 * KIB
 """Enough for most headers, and for all of a small object."""
+_EQUAL_READS = 3
+_READS_MAX = 10
 
 
 class StoredObject:
@@ -47,14 +53,20 @@ class StoredObject:
     @classmethod
     async def open(cls, objects: Objects, name: str) -> StoredObject:
         """Read an object's header. Raises: ObjectMissing, ObjectDamaged, BackupError."""
-        data = await objects.get(name, 0, _FIRST_READ_SIZE)
-        size = data_position(data)
-        if size > len(data):
-            data += await objects.get(name, len(data), size - len(data))
-        return cls(objects, name, decode_header(data[:size]), data)
+
+        async def read() -> bytes:
+            data = await objects.get(name, 0, _FIRST_READ_SIZE)
+            if (size := data_position(data)) > len(data):
+                data += await objects.get(name, len(data), size - len(data))
+            return data
+
+        data = await _read_intact(name, read, has_intact_header)
+        if data is None:
+            raise ObjectDamaged
+        return cls(objects, name, decode_header(data), data)
 
     async def read(self, pieces: Sequence[Piece]) -> list[memoryview | None]:
-        """The bytes of some of its pieces, in one request; None for a damaged one. Raises: ObjectMissing."""
+        """The bytes of some of its pieces; None for a damaged one. Raises: ObjectMissing, StoreUnusable."""
         if not pieces:
             return []
         sizes = [piece.size for piece in self.header.pieces]
@@ -71,7 +83,30 @@ class StoredObject:
             view = data[positions[piece] - start :][: piece.size]
             return view if piece.matches(view) else None
 
-        return await asyncio.to_thread(lambda: list(map(check, pieces)))
+        contents = await asyncio.to_thread(lambda: list(map(check, pieces)))
+        for number, piece in enumerate(pieces):
+            if contents[number] is None:
+                read = partial(self._objects.get, self.name, positions[piece], piece.size)
+                intact = await _read_intact(self.name, read, piece.matches)
+                contents[number] = None if intact is None else memoryview(intact)
+        return contents
+
+
+async def _read_intact(
+    name: str, read: Callable[[], Awaitable[bytes]], is_intact: Callable[[bytes], bool]
+) -> bytes | None:
+    """Read until the bytes match their checksum. None if the object is damaged, not just a response.
+
+    Only the same wrong bytes, again and again, are taken for the object's. Raises: ObjectMissing, StoreUnusable.
+    """
+    wrong: Counter[int] = Counter()
+    for _ in range(_READS_MAX):
+        if is_intact(data := await read()):
+            return data
+        wrong[hash(data)] += 1
+        if wrong[hash(data)] == _EQUAL_READS:
+            return None
+    raise StoreUnusable(f"the object store returns different bytes for {name} each time; check it and the network")
 
 
 async def list_objects(objects: Objects, kind: str) -> list[ObjectName]:

@@ -16,15 +16,15 @@ from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
 from logmq.limits import BACKUP_UPLOADS_MAX
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
-from logmq.storage.local.backup.format import BackupError, BytesLost
+from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
 from logmq.storage.local.backup.ownership import Note
 from logmq.storage.local.backup.restore import has_data, restore, select, size_of
 from logmq.storage.local.backup.source import Moment, Source
-from logmq.storage.local.backup.stores import RetryingObjects, connect_to_write, giving_up
+from logmq.storage.local.backup.stores import RetryingObjects, giving_up, open_to_write, prepare_to_write
 from logmq.storage.local.backup.tidying import Tidier
 from logmq.storage.local.backup.writer import Writer, admit
 from logmq.storage.local.files import Directory, SyncFailed
-from logmq.storage.objects.connecting import directory_of, open_objects
+from logmq.storage.objects.connecting import directory_of
 from logmq.storage.objects.contract import Objects, ServiceTimeout
 from logmq.storage.objects.errors import is_refusal
 from logmq.storage.statistics import BackupStatistics
@@ -71,12 +71,13 @@ class ContinuousBackup:
         """
         url = config.backup or ""
         try:
-            objects = open_objects(url)
-            found = await _look(url, is_known=Note(directory).exists and has_data(directory))
+            note = Note(directory, url)
+            objects = open_to_write(url, is_known=note.has_address)
+            found = await _look(objects, url, is_known=note.exists and has_data(directory))
             restored = ""
             if found is not None and config.backup_restore and not has_data(directory):
                 restored = await _restore(objects, found, directory, clock)
-            backup = cls(objects, Note(directory), config, clock)
+            backup = cls(objects, Note(directory, url), config, clock)
             if found is not None:
                 backup._note.check(found.point)
         except BackupError as error:
@@ -142,7 +143,8 @@ class ContinuousBackup:
                 self._state, self._covered, afresh = "starting", Moment(self._covered.time_s, (-1, -1)), True
                 await self._pause(self._config.backup_interval_ms / 1000)
             except Exception as error:
-                self._report("refused" if isinstance(error, BackupError) else "failing", error)
+                is_refused = isinstance(error, BackupError) and not isinstance(error, StoreUnusable)
+                self._report("refused" if is_refused else "failing", error)
                 if await self._pause(_REJOIN_S):
                     return
 
@@ -211,21 +213,21 @@ class ContinuousBackup:
         return {"backup": self._url, "reason": reason, "behind_s": round(self.statistics().lag_s)}
 
 
-async def _look(url: str, *, is_known: bool) -> Found | None:
+async def _look(objects: Objects, url: str, *, is_known: bool) -> Found | None:
     """Test the store, and find its newest point. A directory that has been backed up need not wait for the store.
 
     Raises: StartupError.
     """
     try:
         async with asyncio.timeout(_CONNECT_S if is_known else None):
-            objects = await connect_to_write(url)
+            await prepare_to_write(objects, url)
+            return await (find_point_to_continue if is_known else find_point)(giving_up(objects))
     except TimeoutError:
         return None
     except StartupError as error:
         if is_known and isinstance(error.__cause__, ServiceTimeout) and not is_refusal(error.__cause__):
             return None
         raise
-    return await (find_point_to_continue if is_known else find_point)(giving_up(objects))
 
 
 async def _restore(objects: Objects, found: Found, directory: Directory, clock: Clock) -> str:

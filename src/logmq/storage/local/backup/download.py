@@ -106,19 +106,22 @@ class Download:
     async def run(self, advance: Callable[[int], None]) -> None:
         """Fetch all there is, and call `advance` with the size of new records. Raises: OSError, BackupError."""
         seen: set[str] = set()
+        missed: set[str] = set()
         while True:
             # A running broker moves bytes from recent/ to packs/, and from there to packs with later names.
             listed = [*await list_objects(self._objects, RECENT), *await list_objects(self._objects, PACKS)]
             names = [one.name for one in listed if one.name not in seen]
             seen.update(names)
             lacking = self._lacking
-            has_vanished = await self._fetch_all(iter(names), advance)
-            if not self._lacking or (self._lacking == lacking and not has_vanished):
+            vanished = await self._fetch_all(iter(names), advance)
+            seen -= vanished - missed  # one that is listed again was not merged: the store's answer was wrong
+            missed |= vanished
+            if not self._lacking or (self._lacking == lacking and not vanished):
                 return
 
-    async def _fetch_all(self, names: Iterator[str], advance: Callable[[int], None]) -> bool:
-        """Returns whether any of the objects has vanished."""
-        vanished = []
+    async def _fetch_all(self, names: Iterator[str], advance: Callable[[int], None]) -> set[str]:
+        """Returns the names of the objects that have vanished."""
+        vanished = set()
 
         async def work() -> None:
             for name in names:
@@ -127,7 +130,7 @@ class Download:
                 try:
                     await self._fetch(await StoredObject.open(self._objects, name), advance)
                 except ObjectMissing:
-                    vanished.append(name)
+                    vanished.add(name)
                 except ObjectDamaged:
                     self.damaged.add(name)
 
@@ -137,7 +140,7 @@ class Download:
         finally:
             for worker in workers:
                 worker.cancel()
-        return bool(vanished)
+        return vanished
 
     async def _fetch(self, stored: StoredObject, advance: Callable[[int], None]) -> None:
         if self._sizes:

@@ -55,6 +55,10 @@ class BytesLost(BackupError):
     """An object is missing or damaged, and the newest point may need it. Everything should be uploaded again."""
 
 
+class StoreUnusable(BackupError):
+    """The store does not answer, refuses requests, or keeps corrupting its responses."""
+
+
 class ObjectDamaged(Exception):
     """An object's header does not match its checksum."""
 
@@ -177,23 +181,26 @@ def encode_header(points: Iterable[Point] = (), pieces: Sequence[Piece] = ()) ->
 
 
 def data_position(beginning: bytes) -> int:
-    """Where the data begins in an object that begins with these bytes. Raises: ObjectDamaged."""
+    """Where the data begins in an object that begins with these bytes; 0 if it is none of a backup."""
     if len(beginning) < _PREFIX.size or not beginning.startswith(_MAGIC):
-        raise ObjectDamaged
+        return 0
     return _PREFIX.size + int(_PREFIX.unpack_from(beginning)[2])
 
 
+def has_intact_header(data: bytes) -> bool:
+    """Whether these bytes begin with a whole header that matches its checksum."""
+    end = data_position(data)
+    return end > 0 and crc32c(data[_PREFIX.size : end], crc32c(data[:_CHECKED_SIZE])) == _PREFIX.unpack_from(data)[3]
+
+
 def decode_header(data: bytes) -> Header:
-    """The header in the bytes of an object up to its data. Raises: ObjectDamaged, BackupError."""
-    _, version, _, crc = _PREFIX.unpack_from(data)
-    header = data[_PREFIX.size :]
-    if crc32c(header, crc32c(data[:_CHECKED_SIZE])) != crc:
-        raise ObjectDamaged
+    """The intact header at the beginning of these bytes. Raises: BackupError."""
+    version = _PREFIX.unpack_from(data)[1]
     if version > _VERSION:
         raise BackupError(
             f"the backup has version {version}, this LogMQ knows version {_VERSION}: use the newer LogMQ that wrote it"
         )
-    return msgspec.msgpack.decode(bytes(cramjam.zstd.decompress(header)), type=Header)
+    return msgspec.msgpack.decode(bytes(cramjam.zstd.decompress(data[_PREFIX.size : data_position(data)])), type=Header)
 
 
 def first_stream(generation: int, token: str) -> int:

@@ -10,7 +10,8 @@ claimants, at least one sees both.
 directory; a restore writes those of the point that it has restored. So a directory whose note lacks the backup's newest
 point is a stranger, an older copy, or a machine that has been replaced.
 
-    backup   JSON behind a checksum (checked.py): the last number of each token, padded to one sector
+    backup   JSON behind a checksum (checked.py): the last number of each token, and the checksum of the backup's
+             address, padded to one sector
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from contextlib import suppress
 
 import msgspec
 
+from logmq.checksum import crc32c
 from logmq.storage.local.backup.catalog import show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, Point
 from logmq.storage.local.compaction import checked
@@ -30,6 +32,7 @@ _GENERATIONS, _CLAIMS = "generations/", "claims/"
 _NOTE_SIZE = 512
 """A sector is written whole or not at all, and overwriting it needs no space."""
 _TOKENS_MAX = 8
+_ADDRESS = "address"
 
 
 class Refused(BackupError):
@@ -39,14 +42,17 @@ class Refused(BackupError):
 class Note:
     """The file `backup`."""
 
-    def __init__(self, files: Files) -> None:
-        """Read it, if there is one. Raises: OSError."""
+    def __init__(self, files: Files, url: str = "") -> None:
+        """Read it, if there is one. `url` is where the next points go. Raises: OSError."""
         self._files = files
         self._numbers: dict[str, int] = {}
         self._is_created = False
         with suppress(FileNotFoundError):
             if body := checked.decode(files.open(BACKUP).read_at(0, _NOTE_SIZE).rstrip()):
                 self._numbers = msgspec.json.decode(body, type=dict[str, int])
+        self._address = crc32c(url.encode(errors="replace"))
+        self.has_address = self._numbers.pop(_ADDRESS, None) == self._address
+        """Whether the last point went to the same address, so that there should be a backup."""
 
     @property
     def exists(self) -> bool:
@@ -67,7 +73,8 @@ class Note:
         """Note a point. Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed."""
         self._numbers = dict([*{**self._numbers, token: number}.items()][-_TOKENS_MAX:])
         file = self._files.create(BACKUP)
-        file.write_at(0, [checked.encode(msgspec.json.encode(self._numbers)).ljust(_NOTE_SIZE)])
+        body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address})
+        file.write_at(0, [checked.encode(body).ljust(_NOTE_SIZE)])
         file.sync()
         if not self._is_created:
             self._files.sync_names()

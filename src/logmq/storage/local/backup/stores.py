@@ -8,10 +8,10 @@ from contextlib import suppress
 from typing import TypeVar
 
 from logmq.model import Octets
-from logmq.storage.local.backup.format import HISTORY, PACKS, RECENT, STATES, BackupError
-from logmq.storage.objects.connecting import connect, directory_of
+from logmq.storage.local.backup.format import HISTORY, PACKS, RECENT, STATES, StoreUnusable
+from logmq.storage.objects.connecting import directory_of, open_objects, probe
 from logmq.storage.objects.contract import Objects, ServiceTimeout
-from logmq.storage.objects.directory import remove_unfinished
+from logmq.storage.objects.directory import DirectoryObjects, remove_unfinished
 from logmq.storage.objects.errors import is_refusal
 
 T = TypeVar("T")
@@ -22,25 +22,31 @@ _ATTEMPTS_MAX = 10
 """For a command, or a start: with the pauses between them, about half a minute."""
 
 
-async def connect_to_write(url: str) -> Objects:
-    """Connect to a store and test it. A new directory is private, as it will have the keys of passwords.
+def open_to_write(url: str, *, is_known: bool = False) -> Objects:
+    """The store of a backup, to which nothing is sent yet. Raises: StartupError.
 
-    Raises: StartupError.
+    A directory is private, as it will have the keys of passwords. One that `is_known` is never created again.
     """
+    if (directory := directory_of(url)) is None:
+        return open_objects(url)
+    return DirectoryObjects(directory, is_private=True, is_marked=is_known)
+
+
+async def prepare_to_write(objects: Objects, url: str) -> None:
+    """Test a store, and remove what a crash has left in a directory. Raises: StartupError."""
+    await probe(objects, url)
     if (directory := directory_of(url)) is not None:
-        with suppress(OSError):  # the test reports it
-            directory.mkdir(0o700, parents=True, exist_ok=True)
+        with suppress(OSError):  # the next start tries again
             for kind in (STATES, RECENT, HISTORY, PACKS):
-                remove_unfinished(directory / kind)
-    return await connect(url)
+                await asyncio.to_thread(remove_unfinished, directory / kind)
 
 
 def giving_up(objects: Objects) -> Objects:
-    """The same objects, with a few retries. After those, requests raise BackupError."""
+    """The same objects, with a few retries. After those, requests raise StoreUnusable."""
 
     def on_failure(error: ServiceTimeout, attempt: int) -> None:
         if attempt >= _ATTEMPTS_MAX or is_refusal(error):
-            raise BackupError(f"the object store cannot be used: {error}") from error
+            raise StoreUnusable(f"the object store cannot be used: {error}") from error
 
     return RetryingObjects(objects, on_failure)
 

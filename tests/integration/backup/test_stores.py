@@ -1,0 +1,98 @@
+"""Stores that are slow, incomplete, or away at an awkward moment."""
+
+import pytest
+from tests.integration.backup.s3_server import S3Server
+from tests.integration.backup.test_commands import QUICK, values, wait_until
+from tests.integration.broker import KIB, BrokerProcess, logmq
+
+from logmq import Broker
+from logmq.storage.local.backup import continuous
+from logmq.storage.objects import remote
+from logmq.storage.objects.connecting import connect
+from logmq.storage.objects.contract import ServiceTimeout
+
+URL = "s3://test/backup"
+DATA = bytes(range(256)) * 4 * KIB
+
+
+@pytest.fixture
+def s3(monkeypatch):
+    with S3Server() as server:
+        for name, value in server.variables.items():
+            monkeypatch.setenv(name, value)
+        yield server
+
+
+async def test_a_slow_transfer_takes_as_long_as_it_needs(s3, monkeypatch):
+    objects = await connect(URL)
+    monkeypatch.setattr(remote, "_STALL_S", 0.7)
+    s3.chunk_size, s3.pause_s = 64 * KIB, 0.05
+    await objects.put("large", DATA)
+    assert await objects.get("large", 0, 2 * len(DATA)) == DATA
+
+
+async def test_a_stalled_transfer_times_out(s3, monkeypatch):
+    objects = await connect(URL)
+    await objects.put("large", DATA)
+    monkeypatch.setattr(remote, "_STALL_S", 0.05)
+    s3.pause_s = 60
+    for request in (objects.get("large", 0, len(DATA)), objects.put("a", b"a"), objects.names(""), objects.delete("a")):
+        with pytest.raises(ServiceTimeout, match="no answer in time"):
+            await request
+
+
+async def test_uploads_adapt_to_a_link_that_has_become_slower(s3, monkeypatch):
+    objects = await connect(URL)
+    monkeypatch.setattr(remote, "_STALL_S", 0.1)
+    objects._rate = 1e9  # as a fast link leaves it
+    s3.pause_s = 0.4
+    with pytest.raises(ServiceTimeout):
+        await objects.put("large", DATA)
+    monkeypatch.setattr(remote, "_STALL_S", 0.2)
+    await objects.put("large", DATA)
+
+
+@pytest.mark.parametrize("has_bulk_delete", [False, True])
+async def test_a_repeated_delete_finishes_though_objects_are_missing(s3, has_bulk_delete):
+    s3.has_bulk_delete, s3.reports_missing = has_bulk_delete, True
+    objects = await connect(URL)
+    s3.objects |= {f"backup/{number}": b"x" for number in range(10, 40)}
+    await objects.delete(map(str, range(40)))
+    assert s3.objects == {}
+
+
+def test_a_known_broker_starts_though_the_store_fails_after_the_probe(s3, tmp_path, monkeypatch):
+    with Broker(tmp_path / "data", backup=URL) as log:
+        log.append("t", "before")
+    s3.is_unavailable = lambda target: "probe" not in target
+    monkeypatch.setattr(continuous, "_CONNECT_S", 0.5)
+    with Broker(tmp_path / "data", backup=URL) as log:
+        log.append("t", "during")
+        s3.is_unavailable = lambda target: False
+    Broker(tmp_path / "new", backup=URL, backup_restore=True).start().close()
+    assert values(tmp_path / "new", "t") == ["before", "during"]
+
+
+def test_an_unmounted_volume_is_reported_and_nothing_is_written_in_its_place(tmp_path):
+    """Also after a restart. The backup continues when the volume is back."""
+    volume = tmp_path / "volume"
+    flags = (f"--backup={volume / 'backup'}", QUICK, "--drain-timeout-ms=0")
+    with BrokerProcess(tmp_path / "data", *flags) as broker:
+        wait_until(broker)
+        volume.rename(tmp_path / "unmounted")
+        broker.ask(b"PRODUCE t meanwhile")
+        assert "mount the volume again" in wait_until(broker, "failing")["error"]
+        broker.kill()
+    with BrokerProcess(tmp_path / "data", *flags) as broker:
+        assert "mount the volume again" in wait_until(broker, "failing")["error"]
+        assert not volume.exists()
+        (tmp_path / "unmounted").rename(volume)
+        wait_until(broker)
+    assert logmq("restore", f"--from={volume / 'backup'}", f"--data-dir={tmp_path / 'new'}")[0] == 0
+    assert values(tmp_path / "new", "t") == ["meanwhile"]
+
+
+def test_objects_are_private_in_a_directory_that_everyone_may_read(tmp_path):
+    tmp_path.chmod(0o755)
+    Broker(backup=tmp_path).start().close()
+    assert {one.stat().st_mode & 0o007 for one in tmp_path.iterdir() if one.is_dir()} == {0}

@@ -677,6 +677,9 @@ BACKUP_PIECE_SIZE = 256 * KIB
 BACKUP_UPLOADS_MAX = 3
 """Objects that a backup writes at a time, and so the most that it keeps in memory while the store is away."""
 
+BACKUP_REWRITTEN_SIZE_MAX = 1 * MIB
+"""Bytes from compaction and conversion that a point waits for. Larger files are uploaded before they are used."""
+
 BACKUP_DOWNLOADS_MAX = 8
 """Objects that a restore reads at a time."""
 

@@ -67,7 +67,8 @@ class BackupStatistics(Struct, frozen=True):
 
     url: str
     state: str
-    """`starting` until the first upload is complete, `ok`, `failing`, or `refused` if it belongs to another broker."""
+    """`starting` until the first upload is complete, `ok`, `behind` if uploads are more than ten seconds late,
+    `failing`, or `refused` if it belongs to another broker."""
     error: str | None
     lag_s: float
     """What was stored up to this many seconds ago is in the backup; 0 if nothing has changed since."""

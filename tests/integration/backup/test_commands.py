@@ -3,6 +3,7 @@
 import json
 import sys
 import time
+from contextlib import closing
 from urllib.request import urlopen
 
 import pytest
@@ -10,6 +11,8 @@ from tests.integration.broker import BrokerProcess, logmq, run, serve_command
 
 from logmq import Broker, Client
 from logmq.errors import StartupError
+from logmq.storage.local.backup.reserving import reserve
+from logmq.storage.local.files import Directory
 
 QUICK = "--backup-interval-ms=20"
 
@@ -138,8 +141,8 @@ def test_a_one_off_copy_is_restored_and_never_overwritten(tmp_path):
 def test_no_broker_starts_on_an_unfinished_restore_unless_it_may_finish_it(tmp_path):
     with Broker(backup=tmp_path / "backup") as log:
         log.append("t", "whole")
-    (tmp_path / "data").mkdir()
-    (tmp_path / "data" / "restoring").touch()
+    with closing(Directory(tmp_path / "data")) as directory:
+        reserve(directory, directory.path, ["t.log"])
     (tmp_path / "data" / "t.log").write_bytes(b"\0\0\0\x05wh\0\0\0")
     with pytest.raises(StartupError, match="was interrupted"):
         Broker(tmp_path / "data").start()

@@ -21,7 +21,8 @@ from logmq.errors import Unavailable
 from logmq.storage.local.backup import catalog
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.ownership import Refused
-from logmq.storage.local.backup.restore import has_data, restore, verify
+from logmq.storage.local.backup.reserving import has_data
+from logmq.storage.local.backup.restore import restore, verify
 from logmq.storage.local.backup.stores import RetryingObjects
 from logmq.storage.local.backup.tidying import Tidier
 from logmq.storage.local.backup.writer import Writer
@@ -80,7 +81,7 @@ class Process:
 
     async def tidy(self) -> None:
         await self.ship()
-        await self._tidier.tidy(self.writer.point.copy())
+        await self._tidier.tidy(self.writer.point)
 
     async def die_at_work(self) -> None:
         """Stop at some step of shipping or tidying, or of writing the note."""

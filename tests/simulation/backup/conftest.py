@@ -48,7 +48,7 @@ class Site:
             self.clock.ms += step_ms
             await self.writer.ship()
             if self.tidier.is_due(self.writer.point):
-                await self.tidier.tidy(self.writer.point.copy())
+                await self.tidier.tidy(self.writer.point)
 
     async def restore(self, until_ms: int | None = None, **options) -> tuple[Host, Outcome]:
         host = self.new_host()

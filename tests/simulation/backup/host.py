@@ -24,7 +24,7 @@ from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.engine import Append, Role
-from logmq.storage.local.backup import catalog, download, packing, restore, shipping, stores, tidying
+from logmq.storage.local.backup import catalog, download, packing, restore, shipping, staging, stores, tidying
 from logmq.storage.local.backup.ownership import Note
 from logmq.storage.local.backup.writer import Writer
 from logmq.storage.local.meta import SqliteMeta, finish_drops
@@ -47,12 +47,13 @@ PACK_SIZE = 4_000
 def small_limits() -> Iterator[None]:
     """Small objects, no pauses, and one request at a time, so that a seed decides their order."""
     with LIMITS.in_force(), pytest.MonkeyPatch.context() as patch:
-        for module in (shipping, tidying):
+        for module in (shipping, staging, tidying):
             patch.setattr(module, "BACKUP_PACK_SIZE", PACK_SIZE)
-        for module in (catalog, download):
+        for module in (catalog, download, tidying):
             patch.setattr(module, "BACKUP_DOWNLOADS_MAX", 1)
         patch.setattr(packing, "BACKUP_PIECE_SIZE", 700)
         patch.setattr(catalog, "_FIRST_READ_SIZE", 1_000)
+        patch.setattr(staging, "BACKUP_REWRITTEN_SIZE_MAX", 500)
         patch.setattr(tidying, "_SMALL_PACKS_MAX", 3)
         patch.setattr(stores, "RETRY_S", 0)
         patch.setattr(restore, "JOURNAL_FIRST_FILE_SIZE", LIMITS.journal_file_size)

@@ -3,10 +3,12 @@
 from collections import Counter
 
 import pytest
+from tests.contract.transactions import marker, part
 from tests.simulation.disk import PowerCut
 from tests.simulation.workload import make_append
 
 from logmq.model import Format, TopicPartition
+from logmq.storage.engine import Role
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.backup.restore import restore
@@ -110,3 +112,60 @@ async def test_the_old_copy_is_deleted_after_everything_was_uploaded_again(site)
     await site.join(afresh=True)
     await site.wait(52 * HOUR_MS)
     assert sum(data.count(b"the message") for data in site.bucket.objects.values()) == 1
+
+
+async def test_a_point_repeats_no_producers_aborted_transactions_or_segments(site):
+    (partition,) = (await site.host.topics.create("t", format=Format.BATCH)).partitions()
+
+    async def abort(producer_id):
+        await site.host.store.append([part(producer_id, 0, "x", partition=partition)])
+        await site.host.store.append([marker(producer_id, Role.ABORT, partition=partition)])
+
+    for producer_id in range(203):
+        await abort(producer_id)
+        if producer_id >= 200:
+            await site.writer.ship()
+    assert len(site.bucket.objects[site.bucket.under("recent/")[-1]]) < 800
+    assert await (await site.restore())[0].state() == await site.host.state()
+
+
+async def test_history_thins_out_points_that_change_many_logs_but_keeps_the_one_before_a_deletion(site):
+    topic, states = await site.host.topics.create("t", format=Format.PLAIN, partition_count=40), {}
+    for number in range(30):
+        site.clock.ms += 100
+        if number == 17:
+            before_deletion_ms = max(states)
+            await site.host.store.trim(topic.partitions()[0], 10)
+        await site.host.store.append([make_append(one, [b"x"]) for one in topic.partitions()])
+        await site.writer.ship()
+        states[site.clock.now_ms()] = await site.host.state()
+    await site.wait(300_000, 300_000)
+    found = [await find_point(site.bucket, time_ms) for time_ms in states]
+    kept = {one.point.time_ms for one in found} & states.keys()
+    assert (len(kept), before_deletion_ms in kept, any(one.problems for one in found)) == (4, True, False)
+    for time_ms in kept:
+        assert await (await site.restore(time_ms))[0].state() == states[time_ms]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("wrong_by_days", [365, -365])
+async def test_a_date_that_is_wrong_for_one_round_erases_no_history(site, wrong_by_days, restarts):
+    await site.ship("t", b"first")
+    first_ms = site.clock.now_ms()
+    await site.wait(HOUR_MS)
+    for site.clock.wrong_by_ms in (wrong_by_days * 24 * HOUR_MS, 0):
+        if restarts:
+            await site.join()
+        await site.ship("t", b"later")
+        await site.wait(HOUR_MS)
+    assert min(int(name.split("-")[1]) for name in site.bucket.under("states/00000001")) == 1
+    if wrong_by_days > 0:
+        assert (await site.restore(first_ms))[1].point.time_ms == first_ms
+
+
+async def test_history_expires_after_the_date_was_set_forward_for_good(site):
+    await site.ship("gone", b"personal data")
+    await site.host.topics.drop("gone")
+    site.clock.wrong_by_ms = 365 * 24 * HOUR_MS
+    await site.wait(100 * HOUR_MS)
+    assert not any(b"personal data" in data for data in site.bucket.objects.values())

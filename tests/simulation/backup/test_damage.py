@@ -89,7 +89,7 @@ async def test_a_backup_without_its_states_is_not_taken_for_an_empty_one(site):
 
 async def test_a_backup_of_a_newer_version_is_refused(site, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(format, "_VERSION", 2)
+        patch.setattr(format, "_VERSION", format._VERSION + 1)
         await fill(site, 1)
     with pytest.raises(BackupError, match="use the newer LogMQ"):
         await find_point(site.bucket)
@@ -184,3 +184,33 @@ async def test_a_store_that_corrupts_every_response_ends_the_restore_instead_of_
     site.bucket.get = corrupting_get
     with pytest.raises(BackupError, match="different bytes"):
         await site.restore()
+
+
+@pytest.mark.parametrize(("position", "offsets"), [(550, "500 to 999"), (2250, "2000 to 2299")])
+async def test_damage_in_the_brokers_own_log_is_reported_also_after_a_restart(site, caplog, position, offsets):
+    """Between two boundaries of the index, or after the last one."""
+    await site.ship("t", frame(0)[4:])
+    await site.host.put("t", *[frame(number)[4:] for number in range(1, 23)])
+    site.host.disk.flip("t.log", position, 0)
+    await site.writer.ship()
+    assert "damaged in the broker's own log" in caplog.text
+    expected = [f"t/0: offsets {offsets} were damaged in the broker's own log"]
+    assert (await verify(site.bucket, await find_point(site.bucket))).findings() == expected
+    await site.join()
+    assert (await site.restore())[1].findings() == expected
+
+
+async def test_damage_after_the_upload_does_not_replace_the_good_copy(site):
+    await fill(site, 3)
+    site.host.disk.flip("t.log", 250, 0)
+    await site.join()
+    host, outcome = await site.restore()
+    assert (outcome.findings(), await host.read(T)) == ([], [b"".join(map(frame, range(3)))])
+
+
+async def test_a_log_whose_new_segment_is_in_lost_changes_is_restored_as_it_was_before(site):
+    names = await fill(site, 40)
+    await site.bucket.delete(names[28:33])
+    host, outcome = await site.restore()
+    assert "may be restored as they were before" in outcome.problems[0]
+    assert await host.read(T) == [b"".join(map(frame, range(28)))]

@@ -68,3 +68,17 @@ async def test_a_date_that_was_wrong_for_a_moment_does_not_stay_in_the_backup(si
     await backup.close()
     restored, outcome = await site.restore(clock.now_ms())
     assert (outcome.point.time_ms, await restored.state()) == (clock.now_ms(), await host.state())
+
+
+async def test_a_broker_that_only_runs_for_moments_merges_and_expires(site):
+    await site.ship("gone", b"personal data")
+    await site.host.topics.drop("gone")
+    for _ in range(10):
+        site.clock.ms += 12 * 3600_000
+        backup = ContinuousBackup(site.bucket, Note(site.host.disk), CONFIG, site.clock)
+        await backup.start(site.host.source)
+        await site.host.put("t", b"x")
+        await backup.close()
+    assert (len(site.bucket.under("recent/")), len(site.bucket.under("states/"))) == (1, 8)
+    assert not any(b"personal data" in data for data in site.bucket.objects.values())
+    assert await (await site.restore())[0].state() == await site.host.state()

@@ -147,3 +147,28 @@ async def test_a_restore_leaves_other_files_alone(site):
     (host.path / "meta.sqlite.bak").write_text("saved")
     await restore(site.bucket, await find_point(site.bucket), host.disk, host.path)
     assert (host.path / "meta.sqlite.bak").read_text() == "saved"
+
+
+@pytest.mark.parametrize("name", ["backup", "checkpoint.new", "compacted", "meta.sqlite-wal", "restoring"])
+async def test_a_restore_refuses_to_overwrite_a_file_that_has_one_of_its_names(site, name):
+    host = site.new_host()
+    host.disk.create(name).write_at(0, [b"mine"])
+    with pytest.raises(BackupError, match=f"has data already .{name}"):
+        await restore(site.bucket, await find_point(site.bucket), host.disk, host.path)
+    assert (host.disk.sizes(), host.disk.content(name)) == ({name: 4}, b"mine")
+
+
+async def test_a_resumed_restore_touches_only_the_files_of_the_first_attempt(site):
+    await site.ship("t", b"backed up")
+    host, found = site.new_host(), await find_point(site.bucket)
+
+    def interrupt(size):
+        raise InterruptedError
+
+    with pytest.raises(InterruptedError):
+        await restore(site.bucket, found, host.disk, host.path, progress=interrupt)
+    host.disk.create("notes.log").write_at(0, [b"mine"])
+    with pytest.raises(BackupError, match=r"has data already \(notes.log\)"):
+        await restore(site.bucket, found, host.disk, host.path)
+    host.disk.unlink("notes.log")
+    assert (await restore(site.bucket, found, host.disk, host.path)).findings() == []

@@ -73,7 +73,9 @@ async def _copy(server: Address, url: str) -> None:
                 shown.advance(len(data), len(data))
     await check_generation(objects, generation, token)
     _, found = await open_point(url)
-    click.echo(f"copied to {url}: {describe(found.point, restoring.select(found.point, ()))}", err=True)
+    outcome = restoring.Outcome(found.point, restoring.select(found.point, ()), found.problems, [])
+    click.echo(f"copied to {url}: {describe(outcome.point, outcome.logs)}", err=True)
+    exit_if_damaged(outcome, "everything else was copied")
 
 
 @backup.command()
@@ -112,19 +114,20 @@ async def _ask(server: Address) -> BackupStatistics:
 def _show_stored(url: str, output: OutputFormat) -> None:
     _, found = asyncio.run(open_point(url))
     point = found.point
-    size = restoring.size_of(restoring.select(point, ()))
+    logs = restoring.select(point, ())
+    size, problems = restoring.size_of(logs), [*found.problems, *restoring.describe_copied_damage(logs)]
     if output is OutputFormat.JSON:
         facts = {"url": url, "point_ms": point.time_ms, "earliest_ms": found.earliest_ms, "size_bytes": size}
-        click.echo(json.dumps({**facts, "problems": found.problems}, indent=2))
+        click.echo(json.dumps({**facts, "problems": problems}, indent=2))
     else:
         _print_facts(
             ("backup", url),
             ("newest point", time_and_age(point.time_ms)),
             ("oldest point", time_and_age(found.earliest_ms)),
             ("size", f"{size:,} bytes to restore"),
-            *[("problem", problem) for problem in found.problems],
+            *[("problem", problem) for problem in problems],
         )
-    if found.problems:
+    if problems:
         raise SystemExit(ExitCode.REFUSED)
 
 
@@ -143,7 +146,7 @@ def verify(url: str, until_ms: int | None) -> None:
     """
     outcome = asyncio.run(_verify(url, until_ms))
     click.echo(f"checked {url}: {describe(outcome.point, outcome.logs)}", err=True)
-    exit_if_damaged(outcome, "if the broker still has its data, give --backup a new path")
+    exit_if_damaged(outcome, "if `logmq verify` finds the broker's data intact, give --backup a new path")
     click.echo("no problems found", err=True)
 
 

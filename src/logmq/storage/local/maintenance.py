@@ -31,6 +31,7 @@ from logmq.storage.local.refusal import NO_SPACE
 from logmq.storage.local.retention import Retention
 
 if TYPE_CHECKING:
+    from logmq.storage.local.backup.staging import Staging
     from logmq.storage.local.compaction.compaction import LocalCompaction
 
 T = TypeVar("T")
@@ -99,6 +100,8 @@ class LocalMaintenance:
         self._stopped = False
         self.meta: SqliteMeta | None = None
         """Where drops are marked; None if nobody asked for them to be finished."""
+        self.staging: Staging | None = None
+        """Set by a continuous backup, which uploads rewritten files before they replace the old ones."""
 
     async def maintain(self) -> None:
         """See `LogStore.maintain`."""

@@ -60,6 +60,10 @@ class Switch:
     async def run(self, store: LogStore, gate: Gate, switched: Switched) -> None:
         """See `LogStore.switch_logs`."""
         maintenance = self._maintenance
+        if maintenance.staging and not maintenance.staging.may_switch_to(
+            [self._logs[one.partition] for one in self._copies]
+        ):
+            raise Throttled(f"the converted logs of {self._topic.name} are being uploaded to the backup")
         with gate.closed(self._topic.name):
             await maintenance.between_checkpoints(self._commits.sync)  # after the appends and trims in progress
             await copy_logs(store, self._copies)

@@ -200,7 +200,7 @@ class _Search:
                     self.problems.append(f"{recent_name(one.generation, listed + 1)} is missing")
                 listed = max(listed, one.detail)
                 for change in changes:
-                    if change.number > point.number + 1:
+                    if change.number - change.skipped > point.number + 1:
                         self.problems.append(_describe_gap(point, change))
                     if self._is_too_late(change.time_ms):
                         return point
@@ -212,5 +212,5 @@ class _Search:
 def _describe_gap(before: Point, after: Point) -> str:
     return (
         f"the changes between {show_time(before.time_ms)} and {show_time(after.time_ms)} are missing: partitions and"
-        " settings that have not changed since are restored as they were before"
+        " settings that they affect may be restored as they were before"
     )

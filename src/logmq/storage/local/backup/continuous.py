@@ -18,7 +18,8 @@ from logmq.limits import BACKUP_UPLOADS_MAX
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
 from logmq.storage.local.backup.ownership import Note
-from logmq.storage.local.backup.restore import has_data, restore, select, size_of
+from logmq.storage.local.backup.reserving import has_data
+from logmq.storage.local.backup.restore import restore, select, size_of
 from logmq.storage.local.backup.source import Moment, Source
 from logmq.storage.local.backup.stores import RetryingObjects, giving_up, open_to_write, prepare_to_write
 from logmq.storage.local.backup.tidying import Tidier
@@ -37,6 +38,10 @@ _CONNECT_S = 10.0
 """How long a directory that has been backed up before waits for the store at a start."""
 _REJOIN_S = 60.0
 """After a refusal. A broker that took the backup over has written its first point by then, or it has given up."""
+_LATE_S = 10.0
+"""The lag, beyond the interval, from which the state is `behind`."""
+_LAST_TIDYING_S = 5.0
+"""How long a stop waits for tidying, without which a broker that always stops soon would never finish any."""
 _WARNING_INTERVAL_S = 60.0
 _PROGRESS_INTERVAL_S = 5.0
 
@@ -120,9 +125,10 @@ class ContinuousBackup:
         """How the backup is doing."""
         now = self._covered if self._source is None else self._source.now()
         lag_s = 0.0 if now.changes == self._covered.changes else now.time_s - self._covered.time_s
+        is_late = self._state == "ok" and lag_s > self._config.backup_interval_ms / 1000 + _LATE_S
         objects = self._objects
         return BackupStatistics(
-            *(self._url, self._state, self._error or None, round(lag_s, 3), self._point_ms),
+            *(self._url, "behind" if is_late else self._state, self._error or None, round(lag_s, 3), self._point_ms),
             *(objects.uploaded_size, objects.request_count, objects.failure_count),
         )
 
@@ -136,8 +142,9 @@ class ContinuousBackup:
             try:
                 writer = await Writer.join(self._objects, source, self._note, afresh=afresh, uploads_max=uploads_max)
                 afresh = False
-                if await self._write(writer):
-                    return
+                with writer.staging.attached(lambda: self.statistics().state == "ok"):
+                    if await self._write(writer):
+                        return
             except BytesLost as error:
                 _log.error("the backup is damaged, so everything is uploaded again", extra={"reason": str(error)})
                 self._state, self._covered, afresh = "starting", Moment(self._covered.time_s, (-1, -1)), True
@@ -160,11 +167,13 @@ class ContinuousBackup:
                     return False  # the clock was set back, and the times of a generation never go back
                 await self._ship(writer)
                 if is_last:
+                    if tidying is not None:
+                        await asyncio.wait([tidying], timeout=_LAST_TIDYING_S)
                     return True
                 if tidying is not None and tidying.done():
                     tidying = tidying.result()
                 if tidying is None and writer.point is not None and tidier.is_due(writer.point):
-                    tidying = asyncio.create_task(tidier.tidy(writer.point.copy()))
+                    tidying = asyncio.create_task(tidier.tidy(writer.point))
                 is_last = await self._pause(due_s - loop.time())
         finally:
             if tidying is not None:

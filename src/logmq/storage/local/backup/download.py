@@ -82,7 +82,7 @@ class Download:
         self._only_check = only_check
         self._targets: dict[int, _Target] = {}
         for partition, log in logs.items():
-            for segment in log.segments:
+            for segment in log.stored_segments():
                 self._expect(log_name(partition, segment.base_offset), segment.records, is_index=False)
                 self._expect(index_name(partition, segment.base_offset), segment.entries, is_index=True)
         self._lacking = sum([target.end - target.start for target in self._targets.values()])

@@ -9,12 +9,15 @@ can move from one object to another without any point being rewritten.
     recent/<g>-<n>                         the changes from point n-2 to n, and the new bytes if there are few
     history/<g>-<first n>-<last n>         the changes of many points, merged from recent/
     packs/<g>-<number>-<size>              bytes only
+    swept/<g>-<deletions>-<time ms>        what the last sweep has removed, and when (tidying.py)
 
-All but the first two have the same layout, with little-endian numbers:
+States, changes and packs have the same layout, with little-endian numbers:
 
     magic "LMQBACKP" | version u32 | header size u32 | crc32c u32 of the 16 bytes before and of the header
     header   `Header` as MessagePack, compressed with zstd
     data     the bytes of the header's pieces, one after another
+
+In version 1, a change had all of each changed log. It is still read.
 """
 
 from __future__ import annotations
@@ -22,13 +25,13 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, TypeVar
 
 import cramjam
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from logmq.checksum import crc32c
 from logmq.errors import StartupError
@@ -36,11 +39,16 @@ from logmq.model import Format, Octets, TopicPartition
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry
+from logmq.storage.producers import Remembered
+from logmq.storage.transactions import AbortEntry
 
-STATES, RECENT, HISTORY, PACKS = "states/", "recent/", "history/", "packs/"
+K = TypeVar("K")
+V = TypeVar("V")
+
+STATES, RECENT, HISTORY, PACKS, SWEPT = "states/", "recent/", "history/", "packs/", "swept/"
 
 _MAGIC = b"LMQBACKP"
-_VERSION = 1
+_VERSION = 2
 _PREFIX = struct.Struct("<8sIII")
 _CHECKED_SIZE = 16
 _STREAM_BITS = 40
@@ -82,24 +90,100 @@ class StoredSegment(Struct, frozen=True, array_like=True):
     records: tuple[Run, ...]
     entries: tuple[Run, ...]
     entries_crc: int
+    damaged: tuple[tuple[int, int], ...] = ()
+    """The ranges of offsets whose bytes did not match the index when the broker read them."""
+
+
+def difference(before: Mapping[K, V | None], after: Mapping[K, V | None]) -> dict[K, V | None]:
+    """The entries that are new or have changed, and None for those that were removed."""
+    changed = {key: value for key, value in after.items() if before.get(key) != value}
+    return dict.fromkeys(before.keys() - after.keys()) | changed
+
+
+def _updated(entries: dict[K, V | None], changes: dict[K, V | None], *, is_whole: bool) -> dict[K, V | None]:
+    """The reverse of `difference`. If the entries are changes themselves, they keep what was removed as None."""
+    if not changes:
+        return entries
+    updated = entries | changes
+    for key, value in changes.items():
+        if value is None and is_whole:
+            del updated[key]
+    return updated
 
 
 class StoredLog(Struct, frozen=True, array_like=True):
-    """A log at one point."""
+    """A log at one point, or only what has changed in it. None means removed."""
 
     log_id: int
     format: Format
-    checkpoint: bytes
-    """A checkpoint file with this log alone: its start, end, producers and transactions."""
-    segments: tuple[StoredSegment, ...]
+    ends: LogCheckpoint
+    """Its start, its end and its undecided transactions."""
+    segments: dict[int, StoredSegment | None]
+    """By base offset."""
+    producers: dict[int, tuple[int, tuple[Remembered, ...]] | None]
+    """The epoch and the last batches, by producer id."""
+    aborted: dict[int, AbortEntry | None]
+    """By the offset of the marker."""
+    revision: int
+    """The number of the last point that did more to its segments than extend the last one, or changed `aborted`."""
+    base_revision: int | None = None
+    """The revision to which these changes apply; None if this is the whole log."""
+
+    @classmethod
+    def of(
+        cls, log_id: int, format: Format, state: LogCheckpoint, segments: Iterable[StoredSegment], revision: int
+    ) -> StoredLog:
+        """The whole of a log."""
+        known = state.transactions
+        undecided = None if known is None else replace(known, aborted=[], aborted_count=0)
+        return cls(
+            *(log_id, format, state._replace(producers=(), transactions=undecided)),
+            {segment.base_offset: segment for segment in segments},
+            {producer_id: (epoch, batches) for producer_id, epoch, batches in state.producers},
+            {} if known is None else {one.marker_offset: one for one in known.aborted[: known.aborted_count]},
+            revision,
+        )
+
+    def changes_since(self, before: StoredLog | None) -> StoredLog:
+        """What distinguishes this whole log from the one at the point before."""
+        if before is None or before.log_id != self.log_id:
+            return self
+        segments, aborted = difference(before.segments, self.segments), difference(before.aborted, self.aborted)
+        is_revised = aborted or segments.keys() - {before.ends.base_offset}
+        return StoredLog(
+            *(self.log_id, self.format, self.ends, segments, difference(before.producers, self.producers), aborted),
+            *(self.revision if is_revised else before.revision, before.revision),
+        )
+
+    def followed_by(self, change: StoredLog) -> StoredLog:
+        """This with the next changes. If a revision between them is lost, it stays as it is, which is consistent."""
+        if change.base_revision is None:
+            return change
+        if self.revision < change.base_revision:
+            return self
+        is_whole = self.base_revision is None
+        return replace(
+            change,
+            segments=_updated(self.segments, change.segments, is_whole=is_whole),
+            producers=_updated(self.producers, change.producers, is_whole=is_whole),
+            aborted=_updated(self.aborted, change.aborted, is_whole=is_whole),
+            base_revision=self.base_revision,
+        )
 
     def state(self) -> LogCheckpoint:
-        """The contents of `checkpoint`."""
-        return (checkpoint.decode(self.checkpoint) or checkpoint.EMPTY).logs[self.log_id]
+        """What a checkpoint says of it."""
+        producers = tuple([(producer_id, *one) for producer_id, one in self.producers.items() if one is not None])
+        known, aborted = self.ends.transactions, sorted(filter(None, self.aborted.values()))
+        transactions = None if known is None else replace(known, aborted=aborted, aborted_count=len(aborted))
+        return self.ends._replace(producers=producers, transactions=transactions)
+
+    def stored_segments(self) -> list[StoredSegment]:
+        """Its segments, in order."""
+        return [segment for _, segment in sorted(self.segments.items()) if segment is not None]
 
     def streams(self) -> set[int]:
         """The streams of its files."""
-        return {run.stream for segment in self.segments for run in (*segment.records, *segment.entries)}
+        return {run.stream for segment in self.stored_segments() for run in (*segment.records, *segment.entries)}
 
 
 class Point(Struct, frozen=True):
@@ -119,22 +203,26 @@ class Point(Struct, frozen=True):
     logs: dict[TopicPartition, StoredLog | None]
     rows: dict[str, str | None]
     """The contents of `meta.sqlite`; see `SqliteMeta.frozen`."""
+    skipped: int = 0
+    """How many earlier changes are merged into this one. Their points cannot be restored."""
 
     def followed_by(self, change: Point) -> Point:
-        """The next point. It takes over this one's dictionaries, so this one must not be used any more."""
-        for partition, log in change.logs.items():
-            self.logs[partition] = log
-            if log is None:
-                del self.logs[partition]
-        for key, row in change.rows.items():
-            self.rows[key] = row
-            if row is None:
-                del self.rows[key]
-        return replace(change, logs=self.logs, rows=self.rows)
+        """The next point, if this is a whole one."""
+        return self._with(change, is_whole=True)
 
-    def copy(self) -> Point:
-        """A copy that `followed_by` on this point leaves as it is."""
-        return replace(self, logs=dict(self.logs), rows=dict(self.rows))
+    def merged_with(self, change: Point) -> Point:
+        """One change that does what this one and the next do."""
+        return replace(self._with(change, is_whole=False), skipped=self.skipped + change.skipped + 1)
+
+    def _with(self, change: Point, *, is_whole: bool) -> Point:
+        logs: dict[TopicPartition, StoredLog | None] = {}
+        for partition, log in change.logs.items():
+            if log is not None and (before := self.logs.get(partition)) is not None:
+                logs[partition] = before.followed_by(log)
+            elif log is None or log.base_revision is None or not is_whole:  # else its creation is lost
+                logs[partition] = log
+        rows = _updated(self.rows, change.rows, is_whole=is_whole)
+        return replace(change, logs=_updated(self.logs, logs, is_whole=is_whole), rows=rows, skipped=0)
 
     def stored_logs(self) -> Iterator[tuple[TopicPartition, StoredLog]]:
         """The logs that exist."""
@@ -173,6 +261,26 @@ class Header(Struct, frozen=True):
     pieces: list[Piece] = []
 
 
+class _FirstPoint(Point, frozen=True):
+    """A point of version 1. Each log is its id, its format, a checkpoint file with it alone, and its segments."""
+
+    logs: dict[TopicPartition, tuple[int, Format, bytes, list[StoredSegment]] | None]  # type: ignore[assignment]
+
+    def upgraded(self) -> Point:
+        logs: dict[TopicPartition, StoredLog | None] = dict.fromkeys(self.logs)
+        for partition, log in self.logs.items():
+            if log is not None:
+                log_id, format, state, segments = log
+                known = checkpoint.decode(state) or checkpoint.EMPTY
+                logs[partition] = StoredLog.of(log_id, format, known.logs[log_id], segments, self.number)
+        return Point(**{**asdict(self), "logs": logs})
+
+
+class _FirstHeader(Struct, frozen=True):
+    points: list[_FirstPoint] = []
+    pieces: list[Piece] = []
+
+
 def encode_header(points: Iterable[Point] = (), pieces: Sequence[Piece] = ()) -> bytes:
     """The bytes of an object up to its data."""
     header = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(Header(list(points), list(pieces))), level=1))
@@ -200,7 +308,11 @@ def decode_header(data: bytes) -> Header:
         raise BackupError(
             f"the backup has version {version}, this LogMQ knows version {_VERSION}: use the newer LogMQ that wrote it"
         )
-    return msgspec.msgpack.decode(bytes(cramjam.zstd.decompress(data[_PREFIX.size : data_position(data)])), type=Header)
+    header = bytes(cramjam.zstd.decompress(data[_PREFIX.size : data_position(data)]))
+    if version == 1:
+        first = msgspec.msgpack.decode(header, type=_FirstHeader)
+        return Header([point.upgraded() for point in first.points], first.pieces)
+    return msgspec.msgpack.decode(header, type=Header)
 
 
 def first_stream(generation: int, token: str) -> int:
@@ -241,9 +353,14 @@ def recent_name(generation: int, number: int) -> str:
 
 def history_name(first: Point, last: Point) -> str:
     """The object with the changes of these points, and of those between them."""
-    return f"{HISTORY}{first.generation:08}-{first.number:010}-{last.number:010}"
+    return f"{HISTORY}{first.generation:08}-{first.number - first.skipped:010}-{last.number:010}"
 
 
 def pack_name(generation: int, number: int, size: int) -> str:
     """The object with `size` bytes of data."""
     return f"{PACKS}{generation:08}-{number:010}-{size}"
+
+
+def swept_name(oldest: Point, time_ms: int) -> str:
+    """The note that no object has streams that went out of use before this point."""
+    return f"{SWEPT}{oldest.generation:08}-{oldest.deletions:010}-{time_ms}"

@@ -1,6 +1,6 @@
 """Rebuilding a data directory as it was at one point, and verifying that this is possible.
 
-    1. The file `restoring` is created.        a broker refuses the directory, and another restore may continue in it
+    1. `restoring` lists the files to be written.      a broker refuses the directory; another restore may continue
     2. Records and index entries are fetched.
     3. The indexes are completed, and the checkpoint, `meta.sqlite` and an empty journal are written.
     4. Everything is synced, and `restoring` is removed.
@@ -37,6 +37,7 @@ from logmq.storage.local.backup.format import (
     StoredSegment,
 )
 from logmq.storage.local.backup.ownership import Note
+from logmq.storage.local.backup.reserving import reserve
 from logmq.storage.local.compaction import notes
 from logmq.storage.local.files import Directory, File, Files
 from logmq.storage.local.index import ENTRY_SIZE, HEADER_SIZE, IndexEntry, encode_entry, encode_header
@@ -45,14 +46,15 @@ from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import (
     BACKUP,
     CHECKPOINT,
-    COMPACTION,
+    CHECKPOINT_NEW,
+    COMPACTED,
+    COMPACTED_NEW,
     META,
     RESTORING,
     SEAL,
     index_name,
+    journal_name,
     log_name,
-    parse_journal,
-    parse_segment,
 )
 from logmq.storage.local.opened import OpenFiles
 from logmq.storage.local.recovery.inventory import DamagedRange
@@ -65,6 +67,9 @@ from logmq.threads import ThreadPool
 _FILLER = b"\x7f"
 """Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""
 _CHECK_DESCRIPTORS_MAX = 128
+_META_FILES = tuple(META + suffix for suffix in ("", "-wal", "-shm", "-journal"))
+_OTHER_FILES = (*_META_FILES, BACKUP, CHECKPOINT, CHECKPOINT_NEW, COMPACTED, COMPACTED_NEW, journal_name(1))
+"""What a restore writes besides the segments."""
 
 Progress = Callable[[int], None]
 """Called with the size of the records that have just arrived."""
@@ -84,15 +89,7 @@ class Outcome(Struct, frozen=True):
         lost = [
             f"{one.partition}: offsets {one.first_offset} to {one.next_offset - 1} are missing" for one in self.lost
         ]
-        return [*self.problems, *lost]
-
-
-def has_data(files: Files) -> bool:
-    """Whether a directory has any of a broker's files, other than those of an unfinished restore."""
-    names = files.sizes()
-    return RESTORING not in names and any(
-        name in (META, CHECKPOINT, COMPACTION) or parse_segment(name) or parse_journal(name) for name in names
-    )
+        return [*self.problems, *lost, *describe_copied_damage(self.logs)]
 
 
 async def restore(
@@ -109,8 +106,6 @@ async def restore(
     Durability: the directory is complete once this returns. Raises: BackupError, OSError, SyncFailed.
     """
     point, logs = found.point, select(found.point, topics)
-    if has_data(files):
-        raise BackupError(f"{path} has data already, and a restore never overwrites any: choose an empty directory")
     opened = OpenFiles(files, OPEN_FILES_MAX)
     sizes = await asyncio.to_thread(_begin, files, opened, logs, path)
     download = Download(objects, logs, opened, sizes)
@@ -157,7 +152,25 @@ def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, Stored
 
 def size_of(logs: Mapping[TopicPartition, StoredLog]) -> int:
     """The bytes of the records of these logs."""
-    return sum([segment.end.position for log in logs.values() for segment in log.segments])
+    return sum([segment.end.position for log in logs.values() for segment in log.stored_segments()])
+
+
+def describe_copied_damage(logs: Mapping[TopicPartition, StoredLog]) -> list[str]:
+    """A sentence for each range of offsets that the broker itself could not read when it backed them up."""
+    return [
+        f"{partition}: offsets {one.first_offset} to {one.next_offset - 1} were damaged in the broker's own log"
+        for partition, log in logs.items()
+        for one in _joined(partition, list(_copied_damage(log)), log.ends.log_start_offset)
+    ]
+
+
+def _copied_damage(log: StoredLog) -> Iterator[tuple[int, int]]:
+    offset = log.ends.log_start_offset
+    for segment in log.stored_segments():
+        if offset < segment.base_offset and not segment.is_first:
+            yield offset, segment.base_offset
+        yield from segment.damaged
+        offset = segment.end.offset
 
 
 def _problems(found: Found, damaged: set[str]) -> list[str]:
@@ -166,21 +179,19 @@ def _problems(found: Found, damaged: set[str]) -> list[str]:
 
 def _begin(files: Files, opened: OpenFiles, logs: Mapping[TopicPartition, StoredLog], path: Path) -> dict[str, int]:
     """Step 1, and create the files. Returns the sizes of those that an interrupted restore has left."""
-    files.create(RESTORING)
-    files.create(SEAL)  # tells the broker of the restore, even if the backup has no record of epochs
-    files.sync_names()
     names = [
         name(partition, segment.base_offset)
         for partition, log in logs.items()
-        for segment in log.segments
+        for segment in log.stored_segments()
         for name in (log_name, index_name)
     ]
+    reserved = reserve(files, path, [*names, *_OTHER_FILES])
+    for name in sorted((reserved & files.sizes().keys()) - {*names}):  # also those of another point
+        files.unlink(name)
+    for name in _META_FILES:
+        (path / name).unlink(missing_ok=True)
+    files.create(SEAL)  # tells the broker of the restore, even if the backup has no record of epochs
     sizes = files.sizes()
-    for name in sorted(sizes.keys() - names):
-        if name == BACKUP or parse_segment(name):  # it was restoring another point
-            files.unlink(name)
-    for suffix in ("", "-wal", "-shm"):
-        (path / f"{META}{suffix}").unlink(missing_ok=True)
     for name in names:
         opened.create(name)
     return {name: sizes[name] for name in names if name in sizes}
@@ -197,7 +208,7 @@ def _complete_logs(
 
     def complete(partition: TopicPartition) -> list[DamagedRange]:
         log, lost = logs[partition], []
-        for stored in log.segments:
+        for stored in log.stored_segments():
             segment = _complete_index(opened, partition, log.log_id, stored, holes)
             if has_records:
                 _fill(segment.file, holes.get(segment.name, ()), 0)
@@ -206,7 +217,7 @@ def _complete_logs(
                 lost += list(_mend(segment, log, holes.get(segment.name, []), has_records=has_records))
             segment.file.sync()
             opened.get(segment.index.name).sync()
-        return _joined(partition, lost, log.state().log_start_offset) if lost else []
+        return _joined(partition, lost, log.ends.log_start_offset) if lost else []
 
     with ThreadPool(WORK_THREADS, "logmq-restore") as threads:
         return [one for lost in threads.map(complete, sorted(logs)) for one in lost]

@@ -8,20 +8,30 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import count
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from logmq.checksum import crc32c
 from logmq.limits import BACKUP_PACK_SIZE
 from logmq.model import TopicPartition
-from logmq.storage.local import checkpoint
-from logmq.storage.local.backup.format import Point, Run, StoredLog, StoredSegment, checksum_of, first_stream
+from logmq.storage.local.backup.checking import RecordCheck
+from logmq.storage.local.backup.format import (
+    Point,
+    Run,
+    StoredLog,
+    StoredSegment,
+    checksum_of,
+    difference,
+    first_stream,
+)
 from logmq.storage.local.backup.packing import Pack, Packer, Part, Uploads
 from logmq.storage.local.backup.source import LogSnapshot, Outdated, SegmentEnd, Snapshot, Source, Version
-from logmq.storage.local.index import ENTRY_SIZE, size_up_to
+from logmq.storage.local.backup.staging import Staging
+from logmq.storage.local.index import ENTRY_SIZE, decode_entries, size_up_to
 from logmq.storage.local.segment import Segment
 
 _log = logging.getLogger(__name__)
@@ -34,7 +44,7 @@ class _FileCopy(Struct):
     """What the backup has of a file, or will have when the packer's bytes are written."""
 
     inherited: tuple[Run, ...] = ()
-    """From earlier generations."""
+    """From earlier generations, or staged."""
     size: int = 0
     stream: int = 0
     """The one that has the rest; 0 as long as there is no rest."""
@@ -54,8 +64,11 @@ class _SegmentCopy(Struct):
     next_offset: int
     """The offset at the end of `records`; -1 if that is inside a record."""
     records: _FileCopy = field(default_factory=_FileCopy)
+    damaged: dict[int, int] = field(default_factory=dict)
+    """The ends of damaged ranges of offsets, by their starts."""
     entries: _FileCopy = field(default_factory=_FileCopy)
     entries_crc: int = 0
+    check: RecordCheck | None = None
     stored: StoredSegment | None = None
     is_final: bool = False
     """Whether `stored` is from after the segment was closed."""
@@ -69,9 +82,10 @@ class Shipper:
         self._source = source
         self._uploads = uploads
         self._base = base
-        self._next_stream = first_stream(uploads.generation, token)
+        self._streams = count(first_stream(uploads.generation, token))
+        self.staging = Staging(source, uploads, self._streams)
         self._deletions = 0
-        self.point = Point(uploads.generation, token, 0, 0, 0, self._next_stream, self._deletions, {}, {})
+        self.point = Point(uploads.generation, token, 0, 0, 0, 0, self._deletions, {}, {})
         """All of the last point."""
         self._versions: dict[TopicPartition, Version] = {}
         self._rows: Mapping[str, str] = {}
@@ -89,7 +103,9 @@ class Shipper:
         for attempt in count():
             self.looked = self._source.now()
             snapshot = await self._source.snapshot(self._versions)
-            if not (snapshot.changed or snapshot.dropped or snapshot.rows is not self._rows):
+            self._deletions += self.staging.forget(())
+            has_changed = snapshot.changed or snapshot.dropped or snapshot.rows is not self._rows
+            if not has_changed and self._deletions == self.point.deletions:
                 return None
             self._is_outdated = False
             await self._upload(self._read_packs(snapshot))
@@ -97,8 +113,9 @@ class Shipper:
                 break
             self._deletions += 1
             await asyncio.sleep(min(1.0, attempt * _PAUSE_S))
-        change, rest = await self._source.in_backup_thread(lambda: (self._conclude(snapshot), self._packer.take()))
-        self.point = self.point.followed_by(change)
+        self._deletions += self.staging.forget(snapshot.changed)
+        conclude = partial(self._conclude, snapshot, self.staging.first_stream())
+        self.point, change, rest = await self._source.in_backup_thread(lambda: (*conclude(), self._packer.take()))
         return change, rest
 
     async def _upload(self, packs: Iterator[Pack]) -> None:
@@ -138,7 +155,7 @@ class Shipper:
         for segment in log.segments:
             copy = copies.get(segment)
             if copy is not None and copy.index_changes != log.index_changes:
-                copy = copies[segment] = _SegmentCopy(log.index_changes, copy.next_offset, copy.records)
+                copy = copies[segment] = _SegmentCopy(log.index_changes, copy.next_offset, copy.records, copy.damaged)
             if copy is not None and copy.is_final and copy.stored and copy.stored.is_first == segment.index.is_first:
                 continue
             try:
@@ -151,15 +168,21 @@ class Shipper:
                 yield log, segment, copy, end
 
     def _inherit(self, log: LogSnapshot, segment: Segment, end: SegmentEnd) -> _SegmentCopy:
-        """What earlier generations have of a segment. Compaction may have put another in its place since."""
+        """What was staged of a segment, or what earlier generations have. Compaction may have replaced it since."""
+        if (staged := self.staging.run_of(log, segment)) is not None:
+            return _SegmentCopy(log.index_changes, -1, _FileCopy.of((staged,)))
         copy = _SegmentCopy(log.index_changes, segment.base_offset)
         stored_log = None if self._base is None else self._base.logs.get(log.log.spec.partition)
         if stored_log is None or stored_log.log_id != log.log.spec.log_id:
             return copy
-        stored = next((one for one in stored_log.segments if one.base_offset == segment.base_offset), None)
+        stored = stored_log.segments.get(segment.base_offset)
         if stored is None or not _continues(segment, end, stored):
             return copy
-        copy.records, copy.next_offset = _FileCopy.of(stored.records), stored.end.offset
+        copy.records, copy.next_offset, copy.damaged = (
+            _FileCopy.of(stored.records),
+            stored.end.offset,
+            dict(stored.damaged),
+        )
         entries = _FileCopy.of(stored.entries)
         entry_count = entries.size // ENTRY_SIZE
         # Recovery after a crash may choose other boundaries.
@@ -175,19 +198,26 @@ class Shipper:
             if self._packer.size >= BACKUP_PACK_SIZE:
                 yield self._packer.take()
             size = min(end.end.position - position, BACKUP_PACK_SIZE - self._packer.size)
+            check = copy.check or read(partial(_begin_check, segment, copy, entries))
+            boundaries = read(partial(decode_entries, bytes(entries[: size_up_to(entries, position + size)])))
             data = read(partial(_read_records, segment, position, size))
             self._add(copy.records, data, copy.next_offset)
-            copy.next_offset = -1
+            copy.next_offset, copy.check = -1, check
             if len(data) < size:  # a restore reports the range, as this broker does
                 _log.warning("cannot back up the end of a file, which is missing", extra={"file": segment.name})
-                copy.records.size = end.end.position
+                copy.records.size, copy.check = end.end.position, None
+            else:
+                _note_damage(log, copy, check.add(data, boundaries))
             # Entries go with their records, so that the loss of an object leaves the records in all others readable.
             entries = self._add_entries(copy, entries, size_up_to(entries, copy.records.size))
+        if copy.check is not None:
+            _note_damage(log, copy, copy.check.add(b"", read(partial(decode_entries, bytes(entries)))))
+            _note_damage(log, copy, copy.check.finish(end.end))
         self._add_entries(copy, entries, len(entries))
         copy.next_offset = end.end.offset
         copy.stored = StoredSegment(
             *(segment.base_offset, end.end, end.since, segment.index.is_first),
-            *(copy.records.runs(), copy.entries.runs(), copy.entries_crc),
+            *(copy.records.runs(), copy.entries.runs(), copy.entries_crc, tuple(copy.damaged.items())),
         )
         copy.is_final = segment is not log.segments[-1]
 
@@ -200,45 +230,64 @@ class Shipper:
 
     def _add(self, copy: _FileCopy, data: bytes, offset: int, *, is_index: bool = False) -> None:
         if not copy.stream:
-            copy.stream = self._next_stream
-            self._next_stream += 1
+            copy.stream = next(self._streams)
         self._packer.add(Part(copy.stream, copy.size, data, offset, is_index))
         copy.size += len(data)
 
-    def _conclude(self, snapshot: Snapshot) -> Point:
-        """The changes up to a snapshot that has been read completely."""
+    def _conclude(self, snapshot: Snapshot, next_stream: int) -> tuple[Point, Point]:
+        """The point of a snapshot that has been read completely, and its changes."""
         last = self.point
         logs: dict[TopicPartition, StoredLog | None] = dict.fromkeys(snapshot.dropped)
         for partition in snapshot.dropped:
             del self._versions[partition]
         for one in snapshot.changed:
-            logs[one.log.spec.partition] = self._describe(one)
-            self._versions[one.log.spec.partition] = one.version
+            partition = one.log.spec.partition
+            logs[partition] = self._describe(one, last.number + 1).changes_since(last.logs.get(partition))
+            self._versions[partition] = one.version
         for partition in self._copies.keys() - self._versions.keys():
             del self._copies[partition]
-        self._deletions += any(_loses_streams(last.logs.get(partition), log) for partition, log in logs.items())
-        rows = {} if snapshot.rows is self._rows else _difference(self._rows, snapshot.rows)
-        time_ms = max(snapshot.time_ms, last.time_ms)
+        rows = {} if snapshot.rows is self._rows else difference(self._rows, snapshot.rows)
         self._rows, self._base = snapshot.rows, None
-        return Point(
-            *(last.generation, last.token, last.number + 1, time_ms, snapshot.commit),
-            *(self._next_stream, self._deletions, logs, rows),
+        self._deletions += any(_loses_streams(last.logs.get(partition), log) for partition, log in logs.items())
+        change = Point(
+            *(last.generation, last.token, last.number + 1, max(snapshot.time_ms, last.time_ms), snapshot.commit),
+            *(next_stream, self._deletions, logs, rows),
         )
+        return last.followed_by(change), change
 
-    def _describe(self, log: LogSnapshot) -> StoredLog:
+    def _describe(self, log: LogSnapshot, number: int) -> StoredLog:
         spec = log.log.spec
         copies = self._copies[spec.partition]
-        segments = tuple([stored for segment in log.segments if (stored := copies[segment].stored)])
-        state = checkpoint.encode(checkpoint.Checkpoint(0, 0, {spec.log_id: log.state}))
-        return StoredLog(spec.log_id, spec.format, state, segments)
+        segments = [stored for segment in log.segments if (stored := copies[segment].stored)]
+        return StoredLog.of(spec.log_id, spec.format, log.state, segments, number)
+
+
+def _begin_check(segment: Segment, copy: _SegmentCopy, entries: memoryview) -> RecordCheck:
+    """A check that continues where the copy ends. `entries` are those that the copy lacks."""
+    position = copy.records.size
+    boundary = segment.boundary((copy.entries.size + size_up_to(entries, position)) // ENTRY_SIZE)
+    data = _read_records(segment, boundary.position, position - boundary.position)
+    return RecordCheck(boundary, data.ljust(position - boundary.position))
+
+
+def _note_damage(log: LogSnapshot, copy: _SegmentCopy, ranges: Iterable[tuple[int, int]]) -> None:
+    found = dict(ranges)
+    if new := [first for first, end in found.items() if first not in copy.damaged and end > log.state.log_start_offset]:
+        _log.error(
+            "records are damaged in the broker's own log, and so in the backup",
+            extra={"partition": str(log.log.spec.partition), "first_offset": new[0], "next_offset": found[new[-1]]},
+        )
+    copy.damaged |= found
 
 
 def _continues(segment: Segment, end: SegmentEnd, stored: StoredSegment) -> bool:
     """Whether a segment begins with the bytes of a stored one.
 
     The last ones tell. They begin with a whole record, and a batch that is still at its position, with its offset, has
-    lost nothing before it.
+    lost nothing before it. If the index says that they are the same, the file is not read: it may be damaged by now.
     """
+    if (end.end, end.since) == (stored.end, stored.since):
+        return True
     last = _read_records(segment, stored.since, stored.end.position - stored.since)
     return stored.end.position <= end.end.position and crc32c(last) == stored.end.crc
 
@@ -250,9 +299,10 @@ def _read_records(segment: Segment, position: int, size: int) -> bytes:
         return b""
 
 
-def _loses_streams(before: StoredLog | None, after: StoredLog | None) -> bool:
-    return before is not None and (after is None or not before.streams() <= after.streams())
-
-
-def _difference(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str | None]:
-    return {**dict.fromkeys(before.keys() - after.keys()), **dict(after.items() - before.items())}
+def _loses_streams(before: StoredLog | None, change: StoredLog | None) -> bool:
+    if before is None:
+        return False
+    if change is None or change.base_revision is None:
+        return True
+    affected = replace(before, segments={base: before.segments.get(base) for base in change.segments})
+    return not affected.streams() <= change.streams()

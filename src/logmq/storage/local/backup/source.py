@@ -1,6 +1,6 @@
 """What a running broker has to back up: the ends of its logs between two commits, and the bytes before them.
 
-Nothing is kept back for the backup. Retention, compaction and drops remove files when they like, and a reader that
+No file is kept for the backup. Retention, compaction and drops remove files when they like, and a reader that
 comes too late is told so and takes a new snapshot. So a backup that is behind costs the broker neither memory nor disk.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -25,6 +25,9 @@ from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.segment import Segment
 from logmq.storage.local.tail import LogEnd
+
+if TYPE_CHECKING:
+    from logmq.storage.local.backup.staging import Staging
 
 T = TypeVar("T")
 
@@ -116,6 +119,14 @@ class Source:
     def now(self) -> Moment:
         """This moment."""
         return Moment(self._clock.monotonic(), (self.commit, self.meta.change_count))
+
+    def logs(self) -> list[PartitionLog]:
+        """The logs at this moment, with the copies of conversions."""
+        return list(self._logs.values())
+
+    def stage_with(self, staging: Staging | None) -> None:
+        """Say whom compaction and conversion offer their new files."""
+        self._maintenance.staging = staging
 
     async def in_backup_thread(self, function: Callable[[], T]) -> T:
         """Run a function that reads files into large buffers.

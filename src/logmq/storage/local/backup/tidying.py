@@ -5,33 +5,39 @@
     sweeping   once per window, but at most hourly and at least daily, packs lose the streams that no point needs
 
 Each step lists what there is, writes new objects, and only then deletes old ones. So it can be interrupted at any
-moment, and the next broker finishes it. A step runs only if there is something to do.
+moment, and the next broker finishes it. A step runs only if there is something to do, and first right after the start,
+as the broker may not run for long.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from itertools import groupby
+from itertools import groupby, starmap, takewhile
 from math import inf
 from operator import attrgetter
 
 from logmq.clock import Clock
-from logmq.limits import BACKUP_PACK_SIZE
+from logmq.limits import BACKUP_DOWNLOADS_MAX, BACKUP_PACK_SIZE
+from logmq.model import TopicPartition
 from logmq.storage.local.backup.catalog import StoredObject, list_objects
+from logmq.storage.local.backup.dates import CautiousDate
 from logmq.storage.local.backup.format import (
     HISTORY,
     PACKS,
     RECENT,
     STATES,
+    SWEPT,
     BytesLost,
     ObjectDamaged,
     ObjectName,
     Point,
+    StoredLog,
     encode_header,
     generation_of,
     history_name,
     recent_name,
+    swept_name,
 )
 from logmq.storage.local.backup.ownership import check_generation
 from logmq.storage.local.backup.packing import Packer, Part, Uploads
@@ -39,12 +45,16 @@ from logmq.storage.objects.contract import ObjectMissing, Objects
 
 MERGE_INTERVAL_S = 300.0
 EXPIRY_INTERVAL_S = 3600.0
-_SWEEP_INTERVAL_MAX_S = 24 * 3600.0
+_DAY_MS = 24 * 3600_000
 _SMALL_PACKS_MAX = 8
 _PACKS_AT_ONCE = 64
 """How many packs are rewritten before they are deleted."""
 _HISTORY_ENTRIES_MAX = 20_000
-"""Segments and rows in one object of history/, which is built in memory."""
+"""Logs, their parts and rows in one object of history/, which is built in memory."""
+_SMALL_CHANGE_LOGS_MAX = 32
+"""History keeps every point that has changed at most this many logs."""
+_SPACING_MS, _SPACING_MAX_MS = 30, 60_000
+"""Other points are this far apart for each log that they have changed, so that history does not grow with the logs."""
 
 
 class Tidier:
@@ -55,13 +65,14 @@ class Tidier:
         self._objects = objects
         self._clock = clock
         self._window_ms = window_ms
+        self._sweep_interval_ms = min(window_ms, _DAY_MS)
+        self._date = CautiousDate(clock, self._sweep_interval_ms)
+        self._has_expired = False
         self._merged = 0
         """The number of the last point that was merged."""
-        self._merge_due_s = self._expiry_due_s = self._sweep_due_s = clock.monotonic() + MERGE_INTERVAL_S
+        self._merge_due_s = self._expiry_due_s = clock.monotonic()
         self._work_due_ms: float = 0
         """The date from which expiry has something to do."""
-        self._swept: tuple[int, int] | None = None
-        """The generation and the `deletions` of the oldest point at the last sweep."""
 
     def is_due(self, newest: Point) -> bool:
         """Whether `tidy` has anything to do."""
@@ -71,10 +82,10 @@ class Tidier:
         return newest.number > self._merged and self._clock.monotonic() >= self._merge_due_s
 
     def _is_expiry_due(self) -> bool:
-        return self._clock.monotonic() >= self._expiry_due_s and self._clock.now_ms() >= self._work_due_ms
+        return self._clock.monotonic() >= self._expiry_due_s and self._date.now_ms() >= self._work_due_ms
 
     async def tidy(self, newest: Point) -> None:
-        """Do what is due, given a copy of the newest point. Raises: Refused, BytesLost, BackupError."""
+        """Do what is due, given the newest point. Raises: Refused, BytesLost, BackupError."""
         if self._is_merge_due(newest):
             self._merge_due_s = self._clock.monotonic() + MERGE_INTERVAL_S
             await self._merge_recent(newest)
@@ -82,16 +93,12 @@ class Tidier:
         if self._is_expiry_due():
             self._expiry_due_s = self._clock.monotonic() + EXPIRY_INTERVAL_S
             states = await self._expire(newest)
-            is_swept = await self._sweep(states, newest)
+            sweep_due_ms = await self._sweep(states, newest)
             small = [one for one in await list_objects(self._objects, PACKS) if one.detail < BACKUP_PACK_SIZE // 2]
             if len(small) >= _SMALL_PACKS_MAX:
                 await self._replace_packs(small, newest, lambda stream: True)
-            self._work_due_ms = self._next_work_ms(states, is_swept=is_swept)
-
-    def _next_work_ms(self, states: list[ObjectName], *, is_swept: bool) -> float:
-        expiry_ms = min([one.detail + self._window_ms for one in states if one[:2] > states[0][:2]], default=inf)
-        sweep_ms = self._clock.now_ms() + (self._sweep_due_s - self._clock.monotonic()) * 1000
-        return expiry_ms if is_swept else min(expiry_ms, sweep_ms)
+            later = [one.detail + self._window_ms for one in states if one[:2] > states[0][:2]]
+            self._work_due_ms = min([sweep_due_ms, *later])
 
     async def _delete(self, names: Sequence[ObjectName], newest: Point) -> None:
         """Delete objects that are not needed. A generation that begins after the check does not need them either."""
@@ -136,23 +143,28 @@ class Tidier:
     async def _expire(self, newest: Point) -> list[ObjectName]:
         """Delete what precedes the last state before the window. Returns the remaining states."""
         states = await list_objects(self._objects, STATES)
-        start_ms = self._clock.now_ms() - self._window_ms
-        first = max([one[:2] for one in states if one.detail <= start_ms], default=(0, 0))
+        earlier = [one.detail for one in states if one.generation < newest.generation]
+        if earlier and not self._has_expired:
+            self._date.continue_from(earlier[-1])
+        self._has_expired = True
+        start_ms, now_ms = self._date.now_ms() - self._window_ms, self._clock.now_ms()
+        # A state that a wrong clock has dated neither holds up the later ones, nor takes the earlier ones with it.
+        old = takewhile(lambda one: one.detail <= start_ms, [one for one in states if one.detail <= now_ms])
+        first = max([one[:2] for one in old], default=(0, 0))
         history = await list_objects(self._objects, HISTORY)
         await self._delete([one for one in states if one[:2] < first], newest)
         await self._delete([one for one in history if (one.generation, one.detail) <= first], newest)
         return [one for one in states if one[:2] >= first]
 
-    async def _sweep(self, states: list[ObjectName], newest: Point) -> bool:
-        """Remove the streams that went out of use before the oldest state. Returns False if that has to wait."""
+    async def _sweep(self, states: list[ObjectName], newest: Point) -> float:
+        """Remove the streams that went out of use before the oldest state. If it is too early, returns the due date."""
         generations = [list(group) for _, group in groupby(states, key=attrgetter("generation"))]
         oldest = await self._read_first(generations[0]) if generations else None
-        if oldest is None or (oldest.generation, oldest.deletions) == self._swept:
-            return True
-        if self._clock.monotonic() < self._sweep_due_s:
-            return False
-        interval_s = min(self._window_ms / 1000, _SWEEP_INTERVAL_MAX_S)
-        self._sweep_due_s = self._clock.monotonic() + interval_s
+        notes, now_ms = await list_objects(self._objects, SWEPT), self._date.now_ms()
+        if oldest is None or (oldest.generation, oldest.deletions) in [one[:2] for one in notes]:
+            return inf
+        if notes and abs(now_ms - notes[-1].detail) < self._sweep_interval_ms:
+            return notes[-1].detail + self._sweep_interval_ms
         used = oldest.streams() | newest.streams()
         for group in generations[1:]:  # it may descend from an earlier point than the last of its predecessor
             first = await self._read_first(group)
@@ -162,13 +174,16 @@ class Tidier:
             return stream in used or stream >= oldest.next_stream
 
         repacking, affected = _Repacking(self._objects, self._uploads, newest), []
-        for one in await list_objects(self._objects, PACKS):
-            stored = await repacking.open(one)
-            if stored is None or not all(is_needed(piece.stream) for piece in stored.header.pieces):
-                affected.append(one)
+        packs = await list_objects(self._objects, PACKS)
+        for start in range(0, len(packs), BACKUP_DOWNLOADS_MAX):
+            some = packs[start : start + BACKUP_DOWNLOADS_MAX]
+            for one, stored in zip(some, await asyncio.gather(*map(repacking.open, some)), strict=True):
+                if stored is None or not all(is_needed(piece.stream) for piece in stored.header.pieces):
+                    affected.append(one)
         await self._replace_packs(affected, newest, is_needed)
-        self._swept = oldest.generation, oldest.deletions
-        return True
+        await self._objects.put(swept_name(oldest, now_ms), b"LogMQ")
+        await self._delete(notes, newest)
+        return inf
 
     async def _read_first(self, states: list[ObjectName]) -> Point | None:
         """The first of these states that can be read."""
@@ -222,23 +237,40 @@ class _Repacking:
 
 
 class _History:
-    """Collects changes into objects of history/, each with consecutive points of one generation."""
+    """Collects changes into objects of history/, each with consecutive points of one generation.
+
+    Points that change many logs are thinned out: their changes are merged with the next ones.
+    """
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects
         self._changes: list[Point] = []
         self._entry_count = 0
+        """Of all changes but the last, which may still grow."""
+        self._began_ms = 0
+        """The time of the first point in the last change."""
         self._last = (0, 0)
 
     async def add(self, changes: list[Point]) -> None:
         for change in changes:
             if (change.generation, change.number) <= self._last:
                 continue
-            if (change.generation, change.number - 1) != self._last or self._entry_count > _HISTORY_ENTRIES_MAX:
+            if (change.generation, change.number - 1) != self._last:
+                await self.flush()
+            self._last = change.generation, change.number
+            if self._changes and self._can_skip(self._changes[-1], change):
+                self._changes[-1] = await asyncio.to_thread(self._changes[-1].merged_with, change)
+                continue
+            self._entry_count += sum(map(_entry_count, self._changes[-1:]))
+            if self._entry_count > _HISTORY_ENTRIES_MAX:
                 await self.flush()
             self._changes.append(change)
-            self._entry_count += len(change.rows) + sum([len(log.segments) for _, log in change.stored_logs()])
-            self._last = change.generation, change.number
+            self._began_ms = change.time_ms
+
+    def _can_skip(self, point: Point, following: Point) -> bool:
+        spacing_ms = min(_SPACING_MAX_MS, _SPACING_MS * len(point.logs))
+        is_close = len(point.logs) > _SMALL_CHANGE_LOGS_MAX and following.time_ms < self._began_ms + spacing_ms
+        return is_close and not _may_delete(following, point)
 
     async def flush(self) -> None:
         changes, self._changes, self._entry_count = self._changes, [], 0
@@ -246,3 +278,18 @@ class _History:
             await self._objects.put(
                 history_name(changes[0], changes[-1]), await asyncio.to_thread(encode_header, changes)
             )
+
+
+def _entry_count(change: Point) -> int:
+    parts = [len(log.segments) + len(log.producers) + len(log.aborted) for _, log in change.stored_logs()]
+    return len(change.rows) + len(change.logs) + sum(parts)
+
+
+def _may_delete(change: Point, before: Point) -> bool:
+    """Whether a change deletes records or alters topics or users. The point before it is the one that people want."""
+
+    def loses_records(partition: TopicPartition, log: StoredLog | None) -> bool:
+        earlier = before.logs.get(partition)
+        return log is None or (earlier is not None and earlier.ends.log_start_offset < log.ends.log_start_offset)
+
+    return bool(change.rows) or any(starmap(loses_records, change.logs.items()))

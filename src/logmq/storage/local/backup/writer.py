@@ -22,6 +22,7 @@ class Writer:
         self.uploads = uploads
         self._note = note
         self._shipper = shipper
+        self.staging = shipper.staging
         self._last_change: Point | None = None
         self._unwritten: tuple[Point, Pack] | None = None
         self.covered = shipper.looked

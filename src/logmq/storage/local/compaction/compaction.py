@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from msgspec.structs import replace
 
@@ -24,7 +24,11 @@ from logmq.storage.local.compaction.cleaner import Group
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import IndexDamaged
 from logmq.storage.local.log import PartitionLog
+from logmq.storage.local.names import COMPACTION_RECORDS
 from logmq.storage.local.opened import OpenFiles
+
+if TYPE_CHECKING:
+    from logmq.storage.local.backup.staging import Staging
 
 T = TypeVar("T")
 
@@ -39,6 +43,7 @@ class CompactionHost(Protocol):
     """What compaction needs from the rest of the background work."""
 
     held_from: HeldFrom
+    staging: Staging | None
     lock: asyncio.Lock
     """Held by whoever changes segments, and during a checkpoint."""
 
@@ -232,7 +237,7 @@ class LocalCompaction:
             cleaner.swap(self._files, self._opened, log, group)
             self._journal.mark_for_erasure()
 
-        async with self._maintenance.lock:
+        async with self._staged(log, group), self._maintenance.lock:
             if not await self._maintenance.run_job(is_current):
                 return False
             await self._maintenance.in_thread(replacement.announce, self._files, group.replacement)
@@ -240,3 +245,8 @@ class LocalCompaction:
             await self._maintenance.in_thread(replacement.conclude, self._files)
         await self._maintenance.in_thread(group.files.clear)
         return True
+
+    def _staged(self, log: PartitionLog, group: Group) -> AbstractAsyncContextManager[None]:
+        if (staging := self._maintenance.staging) is None:
+            return nullcontext()
+        return staging.replacing(log, group.new, self._opened.get(COMPACTION_RECORDS), group.replacement.size)

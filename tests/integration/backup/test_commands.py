@@ -4,13 +4,16 @@ import json
 import sys
 import time
 from contextlib import closing
+from datetime import UTC, datetime
 from urllib.request import urlopen
 
 import pytest
+from confluent_kafka import Producer
 from tests.integration.broker import BrokerProcess, logmq, run, serve_command
 
 from logmq import Broker, Client
 from logmq.errors import StartupError
+from logmq.storage.local.backup.catalog import show_time
 from logmq.storage.local.backup.reserving import reserve
 from logmq.storage.local.files import Directory
 
@@ -184,3 +187,44 @@ def test_a_broker_without_a_backup_does_not_load_its_code():
         " print([name for name in sys.modules if 'backup' in name or '.objects' in name or 'obstore' in name])"
     )
     assert run([sys.executable, "-c", program]) == (0, "[]\n")
+
+
+def test_deleted_topics_are_brought_back_with_their_partitions_settings_and_messages(tmp_path):
+    """An open transaction is left out, and does not hide the messages after it."""
+    backup, long_ago = str(tmp_path / "backup"), datetime(2020, 1, 1, tzinfo=UTC)
+
+    def contents(log):
+        topics = [log.describe_topic(name) for name in ("orders", "plain")]
+        return [(one.format, len(one.partitions), one.settings) for one in topics], [
+            (one.partition, one.key, one.value, one.raw_headers, one.timestamp) for one in log.topic("orders").read()
+        ]
+
+    with (
+        BrokerProcess(tmp_path / "data", "--backup", backup, QUICK) as broker,
+        Client(f"127.0.0.1:{broker.port}") as log,
+    ):
+        log.create_topic("orders", 3, {"retention.bytes": "1GiB", "segment.ms": "2h"})
+        broker.ask(b"CREATE plain 2 format=plain")
+        log.topic("plain").send(b"bare", partition=1)
+        for number, value in enumerate((b"first", None, b"\xff")):
+            log.topic("orders").send(value, key="k", headers={"h": "v"}, timestamp=long_ago, partition=number % 2 * 2)
+        log.alter_topic("orders", settings={"message.timestamp.before.max.ms": "1h"})
+        before = contents(log)
+        producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "transactional.id": "open"})
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce("orders", b"undecided", partition=2)
+        producer.flush()
+        log.topic("orders").send(b"last", partition=2)
+        moment = show_time(wait_until(broker)["point_ms"])
+        for name in ("orders", "plain"):
+            log.delete_topic(name)
+        command = ("restore", "--from", backup, "--until", moment, f"--into={broker.port}")
+        assert logmq(*command)[0] == 2
+        code, output = logmq(*command, "--topic=orders", "--topic=plain")
+        assert (code, "created topic orders with 4 messages" in output) == (0, True), output
+        topics, (*messages, last) = contents(log)
+        assert ((topics, messages), last[2]) == (before, b"last")
+        assert [(one.partition, one.value) for one in log.topic("plain").read()] == [(1, b"bare")]
+        code, output = logmq(*command, "--topic=orders")
+        assert (code, "exists" in output, "Traceback" in output) == (1, True, False), output

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import click
 
 from logmq.cli.backups import describe, exit_if_damaged, from_option, open_point, showing_progress, until_option
-from logmq.cli.broker_options import TopicName
+from logmq.cli.broker_options import ServerAddress, TopicName
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import PATH
 from logmq.cli.storage_options import DATA_DIR
+from logmq.client.address import Address
 from logmq.server.descriptors import raise_descriptor_limit
 from logmq.storage.local.backup import restore as restoring
 from logmq.storage.local.files import Directory
@@ -30,11 +32,33 @@ from logmq.storage.local.files import Directory
 )
 @until_option
 @click.option("topics", "--topic", type=TopicName(), multiple=True, help="Restore only this topic; can be repeated.")
-def restore(url: str, data_dir: Path, until_ms: int | None, topics: tuple[str, ...]) -> None:
-    """Rebuild a data directory from a backup, as it was at one commit.
+@click.option(
+    "server",
+    "--into",
+    type=ServerAddress(),
+    help="Create the topics of --topic on this running broker, instead of restoring a directory.",
+)
+@click.pass_context
+def restore(
+    context: click.Context,
+    url: str,
+    data_dir: Path,
+    until_ms: int | None,
+    topics: tuple[str, ...],
+    server: Address | None,
+) -> None:
+    """Rebuild a data directory from a backup, as it was at one commit, or bring back a deleted topic.
 
-    All checksums are verified. If the restore is interrupted, run the same command again to resume it.
+    All checksums are verified. If the restore of a directory is interrupted, run the same command again to resume it.
     """
+    if server is not None:
+        if not topics or context.get_parameter_source("data_dir") is click.core.ParameterSource.COMMANDLINE:
+            raise click.UsageError("--into needs --topic, and takes no --data-dir")
+        with TemporaryDirectory(prefix="logmq-restore-") as scratch:
+            outcome = asyncio.run(_restore(url, Path(scratch), until_ms, topics, server))
+        click.echo(f"restored {describe(outcome.point, outcome.logs)}", err=True)
+        exit_if_damaged(outcome, "all other messages were restored")
+        return
     try:
         outcome = asyncio.run(_restore(url, data_dir, until_ms, topics))
     except KeyboardInterrupt:
@@ -44,11 +68,16 @@ def restore(url: str, data_dir: Path, until_ms: int | None, topics: tuple[str, .
     exit_if_damaged(outcome, "everything else was restored, and the broker reports these offsets as damaged")
 
 
-async def _restore(url: str, path: Path, until_ms: int | None, topics: tuple[str, ...]) -> restoring.Outcome:
+async def _restore(
+    url: str, path: Path, until_ms: int | None, topics: tuple[str, ...], server: Address | None = None
+) -> restoring.Outcome:
     objects, found = await open_point(url, until_ms)
     size = restoring.size_of(restoring.select(found.point, topics))
-    with (
-        closing(Directory(path, raise_descriptor_limit() // 2)) as directory,
-        showing_progress("restoring", size) as progress,
-    ):
-        return await restoring.restore(objects, found, directory, path, topics=topics, progress=progress)
+    with closing(Directory(path, raise_descriptor_limit() // 2)) as directory:
+        with showing_progress("restoring", size) as progress:
+            outcome = await restoring.restore(objects, found, directory, path, topics=topics, progress=progress)
+        if server is not None:
+            from logmq.cli.rescue import send_topics  # noqa: PLC0415 - it loads the engine and the client
+
+            await send_topics(directory, topics, server)
+    return outcome

@@ -1,0 +1,89 @@
+"""`logmq restore --into`: sends topics from a restored directory to a running broker."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import AsyncExitStack
+
+import click
+import msgspec
+
+from logmq.api.asynchronous import AsyncClient
+from logmq.api.record import time_of
+from logmq.broker.consuming.records import NO_TIME, records_in
+from logmq.broker.transactions.ending import marker_append
+from logmq.client.address import Address
+from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.http_link import HttpLink
+from logmq.config import TOPIC_SETTINGS, Config
+from logmq.errors import Damaged
+from logmq.limits import MIB
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.records.records import BatchRecord
+from logmq.storage.calls import all_stored
+from logmq.storage.engine import LogStore, ProducerBatch, Role
+from logmq.storage.local.engine import LocalEngine
+from logmq.storage.local.files import Directory
+
+_ADDRESS = ("logmq-restore", 0)
+"""Nobody connects to the restored directory."""
+_TIME_SETTINGS = "message.timestamp."
+"""These would refuse or replace the messages' old times, so they are set last."""
+
+
+async def send_topics(directory: Directory, names: Collection[str], server: Address) -> None:
+    """Create these topics on a broker, with their partitions, format, settings and committed messages.
+
+    Raises: the errors of a client, such as when a topic exists; StartupError.
+    """
+    async with AsyncExitStack() as stack:
+        engine = await LocalEngine.open(directory, Config(data_dir=directory.path), _ADDRESS, stack, lambda error: None)
+        for topic in await engine.meta.topics():
+            if topic.name in names:
+                await _send_topic(engine.store, topic, server)
+
+
+async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address) -> None:
+    settings = {
+        name: TOPIC_SETTINGS[name].kind.show(getattr(topic.settings, TOPIC_SETTINGS[name].default))
+        for name in topic.overrides
+        if name in TOPIC_SETTINGS
+    }
+    first = {name: value for name, value in settings.items() if not name.startswith(_TIME_SETTINGS)}
+    request = {"name": topic.name, "partitions": topic.partition_count, "format": topic.format, "settings": first}
+    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:  # the client's `create_topic` takes no format
+        await link.ask("POST", "/topics", msgspec.json.encode(request))
+    count = 0
+    try:
+        async with AsyncClient(server) as client, client.topic(topic.name).buffered() as buffer:
+            for partition in topic.partitions():
+                async for one in _records(store, topic, partition):
+                    time = None if one.timestamp_ms == NO_TIME else time_of(one.timestamp_ms)
+                    await buffer.send(
+                        one.value, key=one.key, headers=list(one.headers), timestamp=time, partition=partition.index
+                    )
+                    count += 1
+            await buffer.flush()
+            if settings != first:
+                await client.alter_topic(topic.name, settings=settings)
+    except BaseException:
+        click.echo(f"topic {topic.name} is incomplete; delete it before you try again", err=True)
+        raise
+    click.echo(f"created topic {topic.name} with {count:,} messages", err=True)
+
+
+async def _records(store: LogStore, topic: TopicMetadata, partition: TopicPartition) -> AsyncIterator[BatchRecord]:
+    """The committed records of a partition, without the damaged ones, which the restore has reported."""
+    for one in await store.producers(partition):
+        if one.transaction_offset >= 0:  # it would hide all later records
+            abort = ProducerBatch(one.producer_id, one.epoch, -1, 1, Role.ABORT)
+            all_stored(await store.append([marker_append(partition, abort, one.last_timestamp_ms)]))
+    bounds = store.bounds(partition)
+    offset = bounds.log_start_offset
+    while offset < bounds.high_watermark:
+        try:
+            records, offset = records_in(topic, await store.read(partition, offset, MIB), offset)
+        except Damaged as error:
+            records, offset = [], error.next_offset
+        for record in records:
+            yield record

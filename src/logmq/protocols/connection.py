@@ -160,6 +160,10 @@ class ClientConnection(asyncio.BaseProtocol):
         if not self._is_gone:
             self.transport.abort()
 
+    def wait_longer_for_reader(self, timeout_s: float) -> None:
+        """Let this client pause its reading for at least so long."""
+        self._slow_reader_timeout_s = max(self._slow_reader_timeout_s, timeout_s)
+
     def _is_open(self) -> bool:
         return not self._is_gone and not self.transport.is_closing()
 

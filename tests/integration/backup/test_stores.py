@@ -96,3 +96,12 @@ def test_objects_are_private_in_a_directory_that_everyone_may_read(tmp_path):
     tmp_path.chmod(0o755)
     Broker(backup=tmp_path).start().close()
     assert {one.stat().st_mode & 0o007 for one in tmp_path.iterdir() if one.is_dir()} == {0}
+
+
+@pytest.mark.long
+def test_the_broker_waits_while_a_one_off_copy_is_uploaded_slowly(s3, tmp_path):
+    s3.chunk_size, s3.pause_s = 1024 * KIB, 0.06
+    with BrokerProcess(tmp_path / "data", "--slow-reader-timeout-ms=100") as broker:
+        broker.ask(*[b"PRODUCE t " + b"x" * 1_000_000] * 20)
+        code, output = logmq("backup", f"--to={URL}", f"--server={broker.port}")
+    assert code == 0, output

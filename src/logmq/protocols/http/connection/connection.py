@@ -40,7 +40,7 @@ from logmq.protocols.client_identity import own_address, principal_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.heads import authority_of, check_head, has_body, without_upgrade
-from logmq.protocols.http.connection.output import EXTENSION, INPUT_ENDED, HttpOutput
+from logmq.protocols.http.connection.output import EXTENSION, INPUT_ENDED, WAIT_LONGER, HttpOutput
 from logmq.protocols.http.connection.turns import Flow, Turn, answer, use_http_1_0
 from logmq.protocols.http.connection.websocket import UVICORN_LOG, SocketConnection
 from logmq.protocols.http.problems import (
@@ -179,7 +179,12 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         """See uvicorn."""
         super().on_message_begin()
         output = HttpOutput(self.transport, self.flow.drain)
-        cast(Any, self.scope)["extensions"] = {EXTENSION: output, PEER: self._certificate, INPUT_ENDED: self._ended}
+        cast(Any, self.scope)["extensions"] = {
+            EXTENSION: output,
+            PEER: self._certificate,
+            INPUT_ENDED: self._ended,
+            WAIT_LONGER: self.wait_longer_for_reader,
+        }
         if not self._in_head:
             self._begun_at = self._now()
         self._called_back = self._in_head = True

@@ -17,6 +17,8 @@ from logmq.protocols.client_identity import client_name
 EXTENSION = "logmq.output"
 INPUT_ENDED = "logmq.input_ended"
 """A second extension: an event that is set when the client closes its side of the connection."""
+WAIT_LONGER = "logmq.wait_longer"
+"""A third: `wait_longer_for_reader` of the connection."""
 
 
 class HttpOutput:

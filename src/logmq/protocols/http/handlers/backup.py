@@ -21,11 +21,14 @@ from starlette.responses import Response, StreamingResponse
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import MIB
 from logmq.model import Octets
+from logmq.protocols.http.connection.output import WAIT_LONGER
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import NotFound, problem_of
 from logmq.protocols.http.requests.bodies import Query, answer_json, query_of
 
 OBJECTS = "application/octet-stream"
+_UPLOAD_MAX_S = 3600.0
+"""The client reads nothing while it uploads an object, which takes minutes on a slow link."""
 
 
 class CopyQuery(Query, frozen=True):
@@ -47,6 +50,8 @@ async def describe_backup(request: Request) -> Response:
 async def copy_broker(request: Request) -> Response:
     """Stream a consistent copy of everything that a single broker stores, for `logmq backup`."""
     context = context_of(request)
+    if wait_longer := request.scope.get("extensions", {}).get(WAIT_LONGER):
+        wait_longer(_UPLOAD_MAX_S)
     objects = context.broker.store.backup_objects(query_of(request, CopyQuery).generation)
     return StreamingResponse(_framed(context, objects), headers={"cache-control": "no-store"}, media_type=OBJECTS)
 

@@ -22,6 +22,7 @@ from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import LogStore, ProducerBatch, Role
+from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.files import Directory
 
@@ -38,9 +39,11 @@ async def send_topics(directory: Directory, names: Collection[str], server: Addr
     """
     async with AsyncExitStack() as stack:
         engine = await LocalEngine.open(directory, Config(data_dir=directory.path), _ADDRESS, stack, lambda error: None)
-        for topic in await engine.meta.topics():
-            if topic.name in names:
-                await _send_topic(engine.store, topic, server)
+        topics = [topic for topic in await engine.meta.topics() if topic.name in names]
+        if missing := {*names} - {topic.name for topic in topics}:
+            raise BackupError(f"topic {min(missing)!r} was being deleted at that time; choose an earlier one")
+        for topic in topics:
+            await _send_topic(engine.store, topic, server)
 
 
 async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address) -> None:

@@ -64,7 +64,7 @@ async def test_a_repeated_delete_finishes_though_objects_are_missing(s3, has_bul
 def test_a_known_broker_starts_though_the_store_fails_after_the_probe(s3, tmp_path, monkeypatch):
     with Broker(tmp_path / "data", backup=URL) as log:
         log.append("t", "before")
-    s3.is_unavailable = lambda target: "probe" not in target
+    s3.is_unavailable = lambda target: "probe" not in target and "?delete" not in target
     monkeypatch.setattr(continuous, "_CONNECT_S", 0.5)
     with Broker(tmp_path / "data", backup=URL) as log:
         log.append("t", "during")

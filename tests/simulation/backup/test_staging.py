@@ -116,3 +116,17 @@ async def test_a_sweep_keeps_staged_bytes_that_no_point_has_yet(site):
     await site.writer.ship()
     restored, outcome = await site.restore()
     assert (outcome.findings(), await restored.state()) == ([], await site.host.state())
+
+
+@pytest.mark.timeout(60)
+async def test_staged_bytes_of_a_topic_that_is_deleted_meanwhile_are_erased(site):
+    await fill(site.host, "convert")
+    await site.writer.ship()
+    with site.writer.staging.attached(lambda: True):
+        link, rewriting = SlowLink(site.bucket, 1), asyncio.create_task(rewrite(site.host, "convert"))
+        await until(lambda: link.held > 1)
+        await site.host.topics.drop("big")
+        await asyncio.gather(rewriting, return_exceptions=True)
+        del site.bucket.put
+        await site.wait(50 * 3600_000)
+    assert not any(VALUE in data for data in site.bucket.objects.values())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -19,6 +20,11 @@ from tests.integration.restored import KEPT, LOST, NEW, RestorableBroker, restor
 from websockets.sync.client import connect
 
 import logmq
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.member import GroupMemberClient
+from logmq.api.kafka.requests import OFFSET_COMMIT, Code
+from logmq.api.tasks import Changes
+from logmq.client.address import Address
 
 
 @pytest.fixture
@@ -123,6 +129,26 @@ def test_a_member_that_closes_after_a_restore_commits_nothing(broker: Restorable
             member.commit(last)
     orders.send_many(NEW)
     assert take(orders.subscribe(group="g"), len(NEW)) == NEW
+
+
+async def test_a_late_commit_does_not_fit_the_member_that_has_joined_again(broker: RestorableBroker) -> None:
+    """The restored group gives out the same member epochs as the lost one did."""
+    cluster, changes = ClusterClient([Address("127.0.0.1", broker.port)], 60), Changes()
+    member = GroupMemberClient(cluster, "g", "orders", changes.notify)
+    member.read((await cluster.layout("orders", 60, create=True)).id)
+    broker.save()
+    staying = asyncio.create_task(member.stay())
+    await changes.until(lambda: member.assigned)
+    identity = member._identity()
+    await asyncio.to_thread(broker.restore)
+    await changes.until(lambda: member.session and member.assigned)
+    assert member.epoch == identity["member_epoch"]
+    request = identity | {"topics": [{"name": "orders", "partitions": [{"index": 0, "offset": 15}]}]}
+    _, answer = await cluster.ask_any(OFFSET_COMMIT, request, 60)
+    staying.cancel()
+    member.close()
+    await cluster.close()
+    assert answer.topics[0].partitions[0].code == Code.UNKNOWN_MEMBER_ID
 
 
 # -- transactions ------------------------------------------------------------------------------------------------------

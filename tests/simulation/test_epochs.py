@@ -184,6 +184,24 @@ async def test_a_committed_offset_beyond_the_log_is_moved_back_for_good(data: Pa
             await client.put("orders", 30)
 
 
+async def test_a_forgotten_member_cannot_commit_as_a_non_member_until_it_had_time_to_join(data: Path) -> None:
+    """aiokafka tries that with its position from before the restore. Administrators are not held up."""
+    offset = {"partition_index": 0, "committed_offset": 15, "committed_metadata": ""}
+
+    async def commit(member_id: str, generation: int) -> ErrorCode:
+        fields = {"member_id": member_id, "generation_id_or_member_epoch": generation}
+        topics = ({"name": "orders", "partitions": (offset,)},)
+        response = await client.ask("offset_commit", 8, group_id="g", topics=topics, **fields)
+        return response.topics[0].partitions[0].error_code
+
+    async with started(data) as client:
+        assert await commit("member-1", 3) is ErrorCode.illegal_generation
+        assert await commit("", -1) is ErrorCode.unknown_member_id
+        await client.broker.commit_offsets("g", {ORDERS: 0})
+        client.clock.ms += 60_000
+        assert await commit("", -1) is ErrorCode.none
+
+
 async def test_a_lost_topic_is_told_from_a_deleted_one(data: Path, clock: TickingClock) -> None:
     async with started(data, clock) as client:
         before = client.broker.epochs.current

@@ -99,6 +99,9 @@ class GroupMemberClient:
         if answer.code in _EXPELLED and self.has_joined:
             self.epoch, self.assigned, self.owned = _JOINING, frozenset(), frozenset()
             self._assignment = {}
+            if answer.code != Code.FENCED_MEMBER_EPOCH:
+                # A group that was lost repeats its epochs. A commit that is still on its way must not fit again.
+                self._id = str(uuid4())
             self.session += 1
             return 0.0
         self._coordinator.check(answer.code, answer.reason)

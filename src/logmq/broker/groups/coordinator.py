@@ -225,6 +225,10 @@ class GroupCoordinator:
         """Whether the group exists."""
         return self._type_of(name) is not None or self._has_offsets(name) or self._has_queues(name)
 
+    def has_had_members(self, name: str) -> bool:
+        """Whether the group has members, or had some recently."""
+        return self._type_of(name) is not None
+
     def check_exists(self, name: str) -> None:
         """Check that the group exists. Raises: UnknownGroup."""
         if not self.exists(name):

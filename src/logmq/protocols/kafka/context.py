@@ -9,6 +9,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.model import TopicPartition
+from logmq.protocols.kafka.former_members import FormerMember
 from logmq.protocols.kafka.repeats import Repeats
 from logmq.protocols.kafka.sasl import Sasl
 from logmq.security.access import Access
@@ -42,6 +43,7 @@ class KafkaContext:
     session: Session
     sasl: Sasl = field(default_factory=Sasl)
     repeats: Repeats = field(default_factory=Repeats)
+    former_member: FormerMember = field(default_factory=FormerMember)
     on_close: dict[object, Callable[[bool], None]] = field(default_factory=dict)
     """What to call when the connection has ended, by who asks for it. The argument is whether the broker closed it."""
     job_workers: set[str] = field(default_factory=set)
@@ -65,6 +67,11 @@ class KafkaContext:
         """All brokers, sorted by id."""
         here = self.node
         return [here if node.node_id == here.node_id else node for node in self.broker.cluster.membership.nodes()]
+
+    def note_member(self, group: str, member_id: str) -> None:
+        """Record a request of a member, in case its group has lost all members. Raises: as `Groups.of`."""
+        if member_id and self.broker.alone and not self.broker.groups.of(group).has_had_members(group):
+            self.former_member.note(group, self.clock.monotonic())
 
     def leader_id(self, partition: TopicPartition) -> int | None:
         """The id of the broker that leads a partition; None if there is none at the moment."""

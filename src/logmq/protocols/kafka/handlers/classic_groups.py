@@ -137,6 +137,7 @@ def heartbeat(request: requests.Heartbeat, context: KafkaContext) -> Fields:
     caller = Caller(request.member_id, getattr(request, "group_instance_id", None))
     try:
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)
+        context.note_member(request.group_id, request.member_id)
         code = refusal_code(
             context.broker.groups.classic(request.group_id).heartbeat(request.group_id, caller, request.generation_id)
         )

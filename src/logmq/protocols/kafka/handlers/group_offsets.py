@@ -112,6 +112,10 @@ async def _commit(
     generation = getattr(request, "generation_id_or_member_epoch", getattr(request, "generation_id", NO_GENERATION))
     try:
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)
+        if generation >= 0:
+            context.note_member(request.group_id, request.member_id)
+        elif context.former_member.is_of(request.group_id, context.clock.monotonic()):
+            return refusal_code(GroupRefusal.UNKNOWN_MEMBER)
         return refusal_code(
             await context.broker.groups.of(request.group_id).commit(request.group_id, caller, generation, offsets)
         )

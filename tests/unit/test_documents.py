@@ -92,7 +92,9 @@ def test_records_are_numbered_without_gaps() -> None:
 
 def test_every_make_target_that_a_document_names_exists() -> None:
     """`make x` in a document is a target of the Makefile."""
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    makefile = (ROOT / "Makefile").read_text()
+    targets = set(re.findall(r"^([a-z-]+):", makefile, re.MULTILINE))
+    targets |= {f"test-long-{part}" for part in re.findall(r"^LONG_([a-z-]+) :=", makefile, re.MULTILINE)}
     for document in DOCUMENTS:
         named = re.findall(r"^make ([a-z-]+)|`make ([a-z-]+)", document.read_text(), re.MULTILINE)
         assert {first or second for first, second in named} <= targets, document

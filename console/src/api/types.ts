@@ -34,7 +34,7 @@ export interface Connections {
 
 export interface Backup {
   url: string;
-  state: "starting" | "ok" | "failing" | "refused";
+  state: "starting" | "ok" | "behind" | "failing" | "refused";
   error: string | null;
   lag_s: number;
 }

@@ -101,6 +101,21 @@ def test_a_subscription_waits_for_its_lost_topic_and_never_reads_another(
         next(alone)
 
 
+def test_a_subscription_outlives_a_restore_that_undoes_the_deletion_of_its_topic(
+    broker: RestorableBroker, log: logmq.Client
+) -> None:
+    """It was reading the topic that a producer had created in the place of the deleted one."""
+    log.topic("orders").send_many(KEPT)
+    broker.save()
+    log.delete_topic("orders")
+    log.topic("orders").send_many(LOST)
+    subscription = log.topic("orders").subscribe(start="earliest")
+    assert take(subscription, len(LOST)) == LOST
+    with broker.losing_data() as hidden:
+        hidden.topic("orders").send_many(NEW)
+    assert take(subscription, len(NEW)) == NEW
+
+
 def test_a_restart_sends_no_subscription_back(broker: RestorableBroker, log: logmq.Client) -> None:
     """Nor does it expel a member."""
     orders = log.topic("orders")

@@ -141,9 +141,10 @@ async def ends_of_epoch(
         else:
             answer = await cluster.links.ask(leader, OFFSET_FOR_LEADER_EPOCH, request, timeout_s)
         found += answer.topics[0].partitions
-    is_same = now is not None and now.id == known.id
-    # A broker that remembers the epoch for a topic with another id has seen it being deleted and created again.
-    if not is_same and any(one.code == Code.UNKNOWN_TOPIC_OR_PARTITION or one.epoch == known.epoch for one in found):
+    # A topic that was deleted and created again has a higher id, and its broker remembers the epoch. A lower id is that
+    # of an earlier topic, which a restore has brought back.
+    may_be_deleted = now is None or now.id > known.id
+    if may_be_deleted and any(one.code == Code.UNKNOWN_TOPIC_OR_PARTITION or one.epoch == known.epoch for one in found):
         return None
     for one in found:
         check(one.code, f"partition {topic}/{one.index}")

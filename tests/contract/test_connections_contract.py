@@ -157,6 +157,16 @@ async def test_only_a_connection_without_tls_stays_half_open(client: Client, has
     assert client.transport.written and client.transport.closed
 
 
+async def test_nothing_is_written_to_a_connection_that_was_reset(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A protocol learns of the loss one turn of the loop later. An answer may be ready meanwhile, and uvloop raises."""
+    client.connection.data_received(client.question)
+    client.transport.abort()
+    await client.ask()
+    assert caplog.messages == []
+
+
 async def test_requests_set_no_timers(client: Client) -> None:
     """A connection has one, for all its deadlines."""
     await client.ask(5)

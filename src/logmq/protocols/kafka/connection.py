@@ -347,7 +347,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
         requests_of(frame.key, self._context).answered(self._now() - began)
-        if response is None or self._is_gone:
+        if response is None or not self._is_open():
             return
         if isinstance(response, list):
             self.transport.writelines(response)

@@ -49,7 +49,7 @@ class TextOutput:
 
     def send(self, answer: bytes) -> None:
         """Write an answer at once, after those that were collected."""
-        if self._answers or self._transport is None:
+        if self._answers or self._transport is None or self._transport.is_closing():
             self.write(answer)
             self.flush()
         else:
@@ -64,7 +64,7 @@ class TextOutput:
         output = answers[0] if len(answers) == 1 else b"".join(answers)
         answers.clear()
         self._size = 0
-        if self._transport is not None:
+        if self._transport is not None and not self._transport.is_closing():
             self._transport.write(output)
 
     def pause(self) -> None:

@@ -74,7 +74,8 @@ class Turn:
             return
         if self._head:
             data, self._head = self._head + data, b""
-        self._transport.write(data)
+        if not self._transport.is_closing():  # uvicorn learns of a reset a turn later, and uvloop would raise
+            self._transport.write(data)
 
     def is_closing(self) -> bool:
         """Whether nothing more can be written."""

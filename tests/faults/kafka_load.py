@@ -160,6 +160,7 @@ class Member:
             "auto.offset.reset": "earliest",
             "fetch.wait.max.ms": 50,
             "session.timeout.ms": 6000,
+            "max.poll.interval.ms": 15_000,  # a member that hangs in `close` holds up a rebalance for this long
             "heartbeat.interval.ms": 200,
             "partition.assignment.strategy": "cooperative-sticky",
             "on_commit": self._on_commit,

@@ -191,12 +191,17 @@ class Member:
         records = poll(self.client)
         for got in records:
             self._take(Partition(got.topic(), got.partition()), got.offset(), message_of(got.value()))
-        if self._uncommitted and self._rng.random() < 0.1:
+        if self._rng.random() < 0.1:
+            self.commit()
+        return bool(records)
+
+    def commit(self) -> None:
+        """Commit what it has read, without waiting for the answer."""
+        if self._uncommitted:
             offsets, self._uncommitted = self._uncommitted, {}
             for partition, offset in offsets.items():
                 self._note(Commit(self._group, partition, offset, acknowledged=False))
             self.client.commit(offsets=[TopicPartition(*place, offset) for place, offset in offsets.items()])
-        return bool(records)
 
     def _take(self, partition: Partition, offset: int, message: Message) -> None:
         reading = self._readings[partition]

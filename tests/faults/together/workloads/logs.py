@@ -19,6 +19,8 @@ from tests.integration.line_client import LineClient
 
 TOPIC = "orders"
 PARTITIONS = [Partition(TOPIC, number) for number in range(3)]
+_WAITING_READERS = {"Python reader", "Python group", "live stream"}
+"""They wait for messages by themselves, and get them in small pieces. With pauses they would fall behind."""
 
 
 class Logs(Workload):
@@ -48,7 +50,7 @@ class Logs(Workload):
             "text reader": self._read_over_text,
         }
         for name, read in self._readers.items():
-            stage.run(name, read(name), pause_s=0.03)
+            stage.run(name, read(name), pause_s=0 if name in _WAITING_READERS else 0.03)
 
     def catch_up(self) -> None:
         older = set(self._history.sent.copy())
@@ -150,9 +152,11 @@ class Logs(Workload):
         stage, random = self.stage, self.stage.random(name)
 
         def read_for_a_while(*members: Member) -> Steps:
-            """Until the last of them has got records several times, so that each rebalance comes to an end."""
-            left = random.randrange(1, 20)
-            while left and not stage.is_calm.is_set():
+            """Until the last of them has got records several times, so that rebalances usually come to an end."""
+            left = random.randrange(5, 20)
+            for _ in range(300):
+                if not left or stage.is_calm.is_set():
+                    return
                 got = [member.step() for member in members]
                 left -= got[-1]
                 yield any(got)
@@ -162,6 +166,7 @@ class Logs(Workload):
             while not stage.is_calm.is_set():
                 guest = Member(stage.kafka, self._history, name, TOPIC, random)
                 yield from read_for_a_while(member, guest)
+                guest.commit()
                 leaving = threading.Thread(target=guest.close)  # it may wait for a rebalance, which needs `member`
                 leaving.start()
                 while leaving.is_alive():

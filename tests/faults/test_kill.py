@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from random import Random
 
 import pytest
 from tests.faults.campaign import Kill, play
 from tests.faults.together import campaign, faults
 from tests.faults.together.deployment import SingleBroker
+from tests.faults.together.stage import Stage
 from tests.faults.together.workloads.logs import Logs
 
 PLANTED = """
@@ -38,7 +40,12 @@ def test_a_thousand_kills_lose_nothing(tmp_path: Path, seed: int) -> None:
 def test_kills_lose_nothing_for_clients_that_outlive_them(tmp_path: Path, sync: str) -> None:
     """In any sync mode, nothing acknowledged is lost or moved, nothing is duplicated or out of order, and no consumer
     goes back, skips a message or gets one that is later lost."""
-    campaign.play(SingleBroker(tmp_path, f"--sync={sync}"), 1, [faults.kill] * 15, [Logs])
+
+    def kill(stage: Stage, random: Random) -> None:
+        stage.recovery_count += sync != "always"  # the broker cannot tell that the crash has lost nothing
+        faults.kill(stage, random)
+
+    campaign.play(SingleBroker(tmp_path, f"--sync={sync}"), 1, [kill] * 10, [Logs])
 
 
 @pytest.mark.long

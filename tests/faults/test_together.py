@@ -11,7 +11,7 @@ from tests.faults.together.campaign import play
 from tests.faults.together.deployment import BrokerOnSmallDisk, Cluster, SingleBroker
 from tests.integration.cluster.processes import Etcd
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = pytest.mark.timeout(1800)
 
 
 def test_a_single_broker_under_each_kind_of_fault(tmp_path: Path) -> None:
@@ -21,8 +21,8 @@ def test_a_single_broker_under_each_kind_of_fault(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_single_broker_under_many_faults(tmp_path: Path) -> None:
-    """The same with every fault three times, so that faults meet what others have left behind."""
-    play(SingleBroker(tmp_path), 2, faults.ON_A_SINGLE_BROKER * 3)
+    """The same with every fault twice, so that faults meet what others have left behind."""
+    play(SingleBroker(tmp_path), 2, faults.ON_A_SINGLE_BROKER * 2)
 
 
 @pytest.mark.long

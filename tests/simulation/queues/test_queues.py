@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,7 +13,6 @@ from msgspec.structs import replace
 from tests.simulation.queues.campaign import LOSSES, run_cluster, run_single
 from tests.simulation.seeds import more_at_length
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.queues import dead_letters, state_log
 from logmq.broker.queues.coordinator import QueueCoordinator
 from logmq.broker.queues.key_order import KeyOrder
@@ -101,7 +102,14 @@ def lost_state_starts_at_the_end(patch: Patch) -> None:
 
 
 def no_commit_before_a_take(patch: Patch) -> None:
-    patch.setattr(BrokerCore, "alone", True)
+    take_ready = QueueCoordinator._take_ready
+
+    async def take_as_if_alone(self: QueueCoordinator, *arguments: Any) -> Any:
+        view = copy(self)
+        view._broker = SimpleNamespace(alone=True)
+        return await take_ready(view, *arguments)
+
+    patch.setattr(QueueCoordinator, "_take_ready", take_as_if_alone)
 
 
 def power_cuts(seed: int, directory: Path) -> list[str]:
@@ -124,7 +132,7 @@ PLANTED = [
     (retention_does_not_wait, power_cuts, "skipped", 0),
     (keys_in_any_order, power_cuts, "out of order", 1),
     (lost_state_starts_at_the_end, empty_log, "skipped", 0),
-    (no_commit_before_a_take, failovers, ("repeated", "held twice"), 0),
+    (no_commit_before_a_take, failovers, ("repeated", "held twice"), 25),
 ]
 
 

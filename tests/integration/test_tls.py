@@ -20,7 +20,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 from tests.certificates import DAY, Authority, Pair
 from tests.integration.broker import BrokerProcess, logmq, run, serve_command
-from websockets.sync.client import connect as connect_websocket
+from websockets.asyncio.client import connect as connect_websocket
 
 from logmq.client import CannotConnect, Client
 
@@ -162,12 +162,12 @@ def test_https_by_curl(broker: BrokerProcess, authority: Authority) -> None:
     assert get("/").lower().startswith("<!doctype html>")
 
 
-def test_websockets(broker: BrokerProcess, authority: Authority) -> None:
-    """wss:// carries a live stream."""
+async def test_websockets(broker: BrokerProcess, authority: Authority) -> None:
+    """wss:// carries a live stream. The blocking client, which shares its TLS socket between threads, can hang."""
     broker.ask(b"PRODUCE live first")
     place = f"wss://localhost:{broker.port}/topics/live/stream?offset=earliest"
-    with connect_websocket(place, ssl=trusting(authority), open_timeout=20) as live:
-        kinds = [json.loads(live.recv(timeout=20)) for _ in ("begin", "record")]
+    async with connect_websocket(place, ssl=trusting(authority), open_timeout=20) as live:
+        kinds = [json.loads(await live.recv()) for _ in ("begin", "record")]
         assert kinds[1]["record"]["value"] == "first"
 
 

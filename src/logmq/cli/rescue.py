@@ -28,8 +28,14 @@ from logmq.storage.local.files import Directory
 
 _ADDRESS = ("logmq-restore", 0)
 """Nobody connects to the restored directory."""
-_TIME_SETTINGS = "message.timestamp."
-"""These would refuse or replace the messages' old times, so they are set last."""
+_ACCEPTING = {
+    "max.message.bytes": "64MiB",
+    "cleanup.policy": "delete",
+    "retention.ms": "none",
+    "retention.bytes": "none",
+}
+"""The settings while the messages are sent. The topic's own may be newer than some messages, and refuse or change them;
+and a message may only have fitted because its producer compressed it."""
 
 
 async def send_topics(directory: Directory, names: Collection[str], server: Address) -> None:
@@ -38,7 +44,8 @@ async def send_topics(directory: Directory, names: Collection[str], server: Addr
     Raises: the errors of a client, such as when a topic exists; StartupError.
     """
     async with AsyncExitStack() as stack:
-        engine = await LocalEngine.open(directory, Config(data_dir=directory.path), _ADDRESS, stack, lambda error: None)
+        config = Config(data_dir=directory.path)
+        engine = await LocalEngine.open(directory, config, _ADDRESS, stack, lambda error: None, opens_epoch=False)
         topics = [topic for topic in await engine.meta.topics() if topic.name in names]
         if missing := {*names} - {topic.name for topic in topics}:
             raise BackupError(f"topic {min(missing)!r} was being deleted at that time; choose an earlier one")
@@ -52,8 +59,7 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address) ->
         for name in topic.overrides
         if name in TOPIC_SETTINGS
     }
-    first = {name: value for name, value in settings.items() if not name.startswith(_TIME_SETTINGS)}
-    request = {"name": topic.name, "partitions": topic.partition_count, "format": topic.format, "settings": first}
+    request = {"name": topic.name, "partitions": topic.partition_count, "format": topic.format, "settings": _ACCEPTING}
     async with HttpLink(server, CONNECT_TIMEOUT_S) as link:  # the client's `create_topic` takes no format
         await link.ask("POST", "/topics", msgspec.json.encode(request))
     count = 0
@@ -67,8 +73,7 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address) ->
                     )
                     count += 1
             await buffer.flush()
-            if settings != first:
-                await client.alter_topic(topic.name, settings=settings)
+            await client.alter_topic(topic.name, settings=dict.fromkeys(_ACCEPTING) | settings)
     except BaseException:
         click.echo(f"topic {topic.name} is incomplete; delete it before you try again", err=True)
         raise

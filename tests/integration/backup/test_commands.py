@@ -190,7 +190,7 @@ def test_a_broker_without_a_backup_does_not_load_its_code():
 
 
 def test_deleted_topics_are_brought_back_with_their_partitions_settings_and_messages(tmp_path):
-    """An open transaction is left out, and does not hide the messages after it."""
+    """An open transaction is left out, and does not hide the messages after it. Later settings refuse none."""
     backup, long_ago = str(tmp_path / "backup"), datetime(2020, 1, 1, tzinfo=UTC)
 
     def contents(log):
@@ -208,21 +208,23 @@ def test_deleted_topics_are_brought_back_with_their_partitions_settings_and_mess
         log.topic("plain").send(b"bare", partition=1)
         for number, value in enumerate((b"first", None, b"\xff")):
             log.topic("orders").send(value, key="k", headers={"h": "v"}, timestamp=long_ago, partition=number % 2 * 2)
-        log.alter_topic("orders", settings={"message.timestamp.before.max.ms": "1h"})
+        log.topic("orders").send(b"without a key" * 100, partition=0)
+        strict = {"message.timestamp.before.max.ms": "1h", "cleanup.policy": "compact", "max.message.bytes": "1KiB"}
+        log.alter_topic("orders", settings=strict)
         before = contents(log)
         producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "transactional.id": "open"})
         producer.init_transactions()
         producer.begin_transaction()
-        producer.produce("orders", b"undecided", partition=2)
+        producer.produce("orders", b"undecided", key="k", partition=2)
         producer.flush()
-        log.topic("orders").send(b"last", partition=2)
+        log.topic("orders").send(b"last", key="l", partition=2)
         moment = show_time(wait_until(broker)["point_ms"])
         for name in ("orders", "plain"):
             log.delete_topic(name)
         command = ("restore", "--from", backup, "--until", moment, f"--into={broker.port}")
         assert logmq(*command)[0] == 2
         code, output = logmq(*command, "--topic=orders", "--topic=plain")
-        assert (code, "created topic orders with 4 messages" in output) == (0, True), output
+        assert (code, "created topic orders with 5 messages" in output, "fenced" in output) == (0, True, False), output
         topics, (*messages, last) = contents(log)
         assert ((topics, messages), last[2]) == (before, b"last")
         assert [(one.partition, one.value) for one in log.topic("plain").read()] == [(1, b"bare")]

@@ -49,7 +49,7 @@ class LocalEngine:
         """Open and recover a locked directory; `stack` closes what is in it.
 
         `address` is where clients reach this broker. `on_failure` is called on the event loop when a sync has failed:
-        nothing can be acknowledged any more. A migration, which has no clients, opens no epoch. Raises: StartupError.
+        nothing can be acknowledged any more. A command that has no clients opens no epoch. Raises: StartupError.
         """
         if (config.data_dir / RESTORING).exists():
             raise StartupError(

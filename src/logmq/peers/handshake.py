@@ -70,7 +70,7 @@ async def client_handshake(
     """
     async with asyncio.timeout(PEER_HANDSHAKE_TIME_MAX_S):
         hello = _HELLO.pack(MAGIC, VERSION, identity.node_id, expected_id, secrets.token_bytes(_NONCE_SIZE))
-        writer.write(hello)
+        _send(writer, hello)
         await _check_status(reader)
         node_id, nonce, proof = _ANSWER.unpack(await reader.readexactly(_ANSWER.size))
         said = (hello, node_id, nonce, certificate)
@@ -80,7 +80,7 @@ async def client_handshake(
             )
         if node_id != expected_id:
             raise BadPeer(f"expected broker {expected_id} at this address, but found broker {node_id}")
-        writer.write(_proof(identity.secret, _CALLER, *said))
+        _send(writer, _proof(identity.secret, _CALLER, *said))
         await _check_status(reader)
 
 
@@ -113,15 +113,22 @@ async def server_handshake(
         nonce = secrets.token_bytes(_NONCE_SIZE)
         said = (hello, identity.node_id, nonce, certificate)
         proof = _proof(identity.secret, _ANSWERER, *said)
-        writer.write(_ACCEPTED + _ANSWER.pack(identity.node_id, nonce, proof))
+        _send(writer, _ACCEPTED + _ANSWER.pack(identity.node_id, nonce, proof))
         shown = await reader.readexactly(_PROOF_SIZE)
         if not hmac.compare_digest(shown, _proof(identity.secret, _CALLER, *said)):
             _refuse(writer, "authentication failed: this broker belongs to another cluster")
-        writer.write(_ACCEPTED)
+        _send(writer, _ACCEPTED)
         return int(caller_id)
 
 
 def _refuse(writer: asyncio.StreamWriter, reason: str) -> None:
     words = reason.encode()
-    writer.write(_REFUSED + len(words).to_bytes(2, "big") + words)
+    _send(writer, _REFUSED + len(words).to_bytes(2, "big") + words)
     raise BadPeer(reason)
+
+
+def _send(writer: asyncio.StreamWriter, data: bytes) -> None:
+    """Raises: ConnectionError if the connection has ended, for which uvloop would raise RuntimeError."""
+    if writer.is_closing():
+        raise ConnectionError("the connection has ended")
+    writer.write(data)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import struct
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -295,3 +296,19 @@ def test_every_error_can_be_sent() -> None:
         assert (type(back), str(back), vars(back)) == (kind, "the sentence", {"fact": 7})
     assert type(sent(Special("t/0"))) is Special
     assert type(error_of(EncodedError(["OfALaterVersion", "NotLeader", "RetriableError"], "", {}))) is NotLeader
+
+
+def test_a_connection_that_is_reset_during_the_handshake_is_an_ordinary_loss() -> None:
+    """The greeting can still be read then, but uvloop raises RuntimeError for the answer, which nobody would expect."""
+
+    async def shake_hands() -> None:
+        ours, theirs = socket.socketpair()
+        with theirs:
+            reader, writer = await asyncio.open_connection(sock=ours)
+            reader.feed_data(handshake._HELLO.pack(MAGIC, handshake.VERSION, 1, 2, bytes(handshake._NONCE_SIZE)))
+            writer.transport.abort()
+            await writer.wait_closed()
+            with pytest.raises(ConnectionError):
+                await handshake.server_handshake(reader, writer, PeerIdentity(2, SECRET), b"")
+
+    uvloop.run(shake_hands())

@@ -74,7 +74,9 @@ class Turn:
             return
         if self._head:
             data, self._head = self._head + data, b""
-        if not self._transport.is_closing():  # uvicorn learns of a reset a turn later, and uvloop would raise
+        # When the listener drops a client that it has just accepted, uvloop closes the transport without calling
+        # `connection_lost`, and raises for a write.
+        if not self._transport.is_closing():
             self._transport.write(data)
 
     def is_closing(self) -> bool:

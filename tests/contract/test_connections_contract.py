@@ -157,10 +157,8 @@ async def test_only_a_connection_without_tls_stays_half_open(client: Client, has
     assert client.transport.written and client.transport.closed
 
 
-async def test_nothing_is_written_to_a_closed_transport(
-    client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    """uvloop would raise. The protocol may not know: a client that is accepted just before a stop is closed silently."""
+async def test_nothing_is_written_to_a_closed_transport(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    """uvloop would raise. The protocol may not know: a client accepted just before a stop is closed silently."""
     client.connection.data_received(client.question)
     client.transport.abort()
     await client.ask()

@@ -42,8 +42,7 @@ def play(
     seed = int(os.environ.get("LOGMQ_SEED", seed))
     print(f"seed {seed}, files in {deployment.directory}")
     with deployment, Stage(deployment, seed) as stage:
-        stage.workloads += [workload(stage) for workload in workloads]
-        for phase in (partial(_inflict, faults), _settle, _judge):
+        for phase in (partial(_inflict, workloads, faults), _settle, _judge):
             try:
                 phase(stage)
             except AssertionError as error:
@@ -52,8 +51,10 @@ def play(
         raise AssertionError(_report(findings))
 
 
-def _inflict(faults: Sequence[Fault], stage: Stage) -> None:
+def _inflict(workloads: Sequence[type[Workload]], faults: Sequence[Fault], stage: Stage) -> None:
     random = stage.random("faults")
+    for workload in workloads:
+        stage.workloads.append(workload(stage))
     stage.await_progress()
     for fault in random.sample(faults, len(faults)):
         print(f"{fault.__name__:28}", end="", flush=True)

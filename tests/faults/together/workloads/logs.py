@@ -165,10 +165,12 @@ class Logs(Workload):
             yield from read_for_a_while(member)
             while not stage.is_calm.is_set():
                 guest = Member(stage.kafka, self._history, name, TOPIC, random)
-                yield from read_for_a_while(member, guest)
-                guest.commit()
                 leaving = threading.Thread(target=guest.close)  # it may wait for a rebalance, which needs `member`
-                leaving.start()
+                try:
+                    yield from read_for_a_while(member, guest)
+                    guest.commit()
+                finally:
+                    leaving.start()
                 while leaving.is_alive():
                     yield member.step()
                 yield from read_for_a_while(member)

@@ -14,6 +14,7 @@ from tests.integration.cluster.processes import Etcd
 pytestmark = pytest.mark.timeout(1800)
 
 
+@pytest.mark.alone
 def test_a_single_broker_under_each_kind_of_fault(tmp_path: Path) -> None:
     """No client is told anything that contradicts what is stored, and all of them carry on after each fault."""
     play(SingleBroker(tmp_path), 1, faults.IN_THE_SHORT_RUN)

@@ -205,6 +205,7 @@ class SingleBroker(Deployment):
         """Has the effect of giving the backup a new path."""
         shutil.rmtree(self.backup_dir)
         self.backup_dir.mkdir()
+        (self.backup_dir / ".logmq").touch()  # or the broker takes the volume to be unmounted
 
     def await_backup(self) -> None:
         """Wait until the backup has everything that was stored before this call."""

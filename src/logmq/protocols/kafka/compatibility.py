@@ -162,6 +162,12 @@ DIFFERENCES: Mapping[str, Difference] = {
         "may accept it",
         "refuses it",
     ),
+    "former_member": Difference(
+        "a member whose group a single broker does not know, as after a restore, then commits without a member id"
+        " (OffsetCommit up to version 8)",
+        "accepts it",
+        "UNKNOWN_MEMBER_ID for 30 seconds on that connection, as the offset may be from the lost time",
+    ),
     "producer_ids": Difference(
         "a producer gets its id",
         "ids count up from 0",

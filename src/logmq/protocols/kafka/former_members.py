@@ -3,6 +3,7 @@
 When aiokafka learns that it is no member any more, it commits its position once more, without a member id, and only
 then joins again. A group without members accepts that, although the position may be beyond messages that the client
 has never seen. So for a while such commits are refused on the connection that was told; other clients may make them.
+Clients that know KIP-848 (OffsetCommit 9) do not do this, and get Kafka's answers.
 """
 
 from __future__ import annotations

@@ -38,6 +38,7 @@ Commit = Callable[[dict[TopicPartition, StoredOffset], KafkaContext], Awaitable[
 _ABORTABLE_SINCE = 4
 _ADDS_GROUP_SINCE = 5
 _MEMBER_CODES_SINCE = 6
+_MEMBER_EPOCH_SINCE = 9
 
 
 # -- OffsetCommit ------------------------------------------------------------------------------------------------------
@@ -110,11 +111,12 @@ async def _commit(
     caller = Caller(request.member_id, getattr(request, "group_instance_id", None))
     # The field was renamed in version 9.
     generation = getattr(request, "generation_id_or_member_epoch", getattr(request, "generation_id", NO_GENERATION))
+    is_classic = request.__version__ < _MEMBER_EPOCH_SINCE
     try:
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)
         if generation >= 0:
             context.note_member(request.group_id, request.member_id)
-        elif context.former_member.is_of(request.group_id, context.clock.monotonic()):
+        elif is_classic and context.former_member.is_of(request.group_id, context.clock.monotonic()):
             return refusal_code(GroupRefusal.UNKNOWN_MEMBER)
         return refusal_code(
             await context.broker.groups.of(request.group_id).commit(request.group_id, caller, generation, offsets)

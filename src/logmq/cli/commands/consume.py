@@ -49,8 +49,7 @@ _GARBAGE_THRESHOLD = 100_000
     "retry_ms",
     "--retry",
     type=Quantity("duration", parse_seconds, "30s or 10m", minimum=1),
-    default=f"{CONNECT_TIMEOUT_S:g}s",
-    help="How long to wait for a broker that goes away while you follow a topic.",
+    help=f"How long to wait for a broker that goes away; {CONNECT_TIMEOUT_S:g}s by default.",
 )
 @click.option("--group", "-g", metavar="GROUP", help="Resume from this group's offsets, and commit them.")
 @click.option("--key", "-k", metavar="KEY", help="Print only the newest message with this key.")
@@ -78,7 +77,7 @@ def consume(
     end: str | None,
     count: int | None,
     follow: bool,
-    retry_ms: int,
+    retry_ms: int | None,
     group: str | None,
     key: str | None,
     pattern: str | None,
@@ -119,7 +118,8 @@ def consume(
     stream = MessageStream(server, topic, index, offset, read_count, follow, CONNECT_TIMEOUT_S)
     printer = Printer(rendering, decoding, stages, count)
     gc.set_threshold(_GARBAGE_THRESHOLD)
-    run(_consume(stream, ReadSpan(start, end, retry_ms / 1000), printer, group, whole_topic=target.index is None))
+    span = ReadSpan(start, end, CONNECT_TIMEOUT_S if retry_ms is None else retry_ms / 1000)
+    run(_consume(stream, span, printer, group, whole_topic=target.index is None))
 
 
 async def _newest(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:

@@ -30,7 +30,7 @@ def read(body: bytes) -> tuple[str, int]:
         if name == "data":
             text += data
         else:
-            offset = parse_offset(json.loads(data)["streamNextOffset"])
+            offset, _ = parse_offset(json.loads(data)["streamNextOffset"])
     return text, offset
 
 

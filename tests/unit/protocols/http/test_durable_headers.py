@@ -15,14 +15,12 @@ from logmq.protocols.http.problems import InvalidInput
 def test_offsets_are_in_the_order_of_their_texts() -> None:
     """As long as any log can grow."""
     offsets = [0, 1, 9, 10, 99, 12_345, 10**15, 10**16 - 1]
-    texts = [offset_text(offset) for offset in offsets]
+    texts = [offset_text(offset, epoch) for epoch, offset in enumerate(offsets)]
     assert sorted(texts) == texts
-    assert [parse_offset(text) for text in texts] == offsets
+    assert [parse_offset(text) for text in texts] == [(offset, epoch) for epoch, offset in enumerate(offsets)]
 
 
-@pytest.mark.parametrize(
-    "text", ["", "0", "-1", "now", "0000000000000001_0000000000000000", "x" * 33, "٠" * 16 + "_" + "٠" * 16]
-)
+@pytest.mark.parametrize("text", ["", "0", "-1", "now", "1_0000000000000000", "x" * 33, "٠" * 16 + "_" + "٠" * 16])
 def test_what_was_never_given_out_is_refused(text: str) -> None:
     with pytest.raises(InvalidInput):
         parse_offset(text)

@@ -57,10 +57,11 @@ def test_a_record_cannot_speak_as_the_stream(values: str) -> None:
 
 def test_the_beginning_only_sets_the_id() -> None:
     """An EventSource that loses its connection before the first record goes on from where it began."""
-    begin = unchunked(SERVER_SENT_EVENTS.begin("41"))
+    begin = unchunked(SERVER_SENT_EVENTS.begin("41", 0))
     assert events_of(begin) == []
     assert b"\nid: 41\n" in begin
     assert events_of(begin + unchunked(SERVER_SENT_EVENTS.problem(problem_of(InvalidInput("x")))))[0].id == "41"
+    assert unchunked(SERVER_SENT_EVENTS.begin("41", 7)) == begin + b"id: 41@7\n\n"
 
 
 def test_what_else_is_said_has_a_name() -> None:

@@ -134,6 +134,7 @@ def fill_disk(stage: Stage, random: Random) -> None:
     fill(ballast)
     time.sleep(random.uniform(0.5, 2))
     if end := random.choice([None, deployment.kill, deployment.stop]):
+        stage.recovery_count += 1  # changes of memberships may not have been stored
         end(node)
         deployment.start(node)
         time.sleep(random.uniform(0.5, 2))

@@ -79,7 +79,7 @@ class Stage:
         self.findings: list[str] = []
         self.rollbacks: list[Rollback] = []
         self.recovery_count = 0
-        """How often the broker had reason to suspect a loss of data, after which it may fence producers and members."""
+        """How often the broker may have lost data or memberships, after which it may fence producers and members."""
         self.is_calm = threading.Event()
         """Set when the faults are over."""
         self.stack = ExitStack()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import signal
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -25,7 +26,9 @@ class RestorableBroker:
         self.process = self._start(self.port)
 
     def _start(self, port: int) -> BrokerProcess:
-        return BrokerProcess(self._data, f"--port={port}", *self._flags)
+        process = BrokerProcess(self._data, f"--port={port}", *self._flags)
+        self._started_s = time.time()
+        return process
 
     def save(self) -> None:
         """Copy the directory as a crash would leave it now."""
@@ -48,6 +51,8 @@ class RestorableBroker:
         shutil.rmtree(self._data)
         if self._copy.exists():
             self._copy.rename(self._data)
+        else:  # a new directory has only the clock to tell its epoch from the lost one, and epochs count seconds
+            time.sleep(max(0.0, int(self._started_s) + 1 - time.time()))
         with self._start(self._hidden_port), logmq.Client(f"127.0.0.1:{self._hidden_port}") as log:
             yield log
         self.process = self._start(self.port)

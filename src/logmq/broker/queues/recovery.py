@@ -14,7 +14,7 @@ from logmq.broker.queues.registry import Registration
 from logmq.broker.queues.state import Anchor, QueueState, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
 from logmq.errors import LogMQError, UnknownTopic
-from logmq.model import Bounds, TopicMetadata
+from logmq.model import Bounds, TopicMetadata, TopicPartition
 
 _log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class Recovery:
         """Move the cursor back to before the first message that may not be the one that the queue has read there."""
         jobs = self._state.partitions[index]
         is_missing = index >= topic.partition_count
-        bounds = Bounds(0, 0, 0, 0) if is_missing else self._broker.records.bounds(topic.partitions()[index])
+        bounds = Bounds(0, 0, 0, 0) if is_missing else self._broker.records.bounds(TopicPartition(topic.name, index))
         start, end = bounds.log_start_offset, bounds.high_watermark
         # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
         anchors = [one for one in jobs.anchors if start <= one.offset < end and self._broker.alone]

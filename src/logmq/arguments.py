@@ -1,34 +1,64 @@
-"""Checks of the arguments that programs pass to LogMQ's Python classes. A wrong one raises; it is never converted."""
+"""Checks of the arguments that programs pass to LogMQ's Python classes.
+
+A wrong argument raises; it is never converted. A NumPy scalar counts as the Python value that it stands for, so callers
+use what a check returns.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from datetime import timedelta
+from typing import Any, TypeAlias
 
-T = TypeVar("T")
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a `timedelta`."""
+
+
+def native(value: Any) -> Any:
+    """The Python value that a NumPy scalar stands for; anything else as it is. Times are cut to microseconds."""
+    if type(value).__module__ != "numpy" or getattr(value, "ndim", None) != 0:
+        return value
+    if value.dtype.kind in "mM":  # with nanoseconds, `item` returns a number
+        value = value.astype(f"{value.dtype.kind}8[us]")
+    return value.item()
 
 
 def checked(value: Any, kind: type, name: str) -> Any:
     """Return `value` if it is an instance of `kind`; a bool is not an int. Raises: TypeError."""
-    if not isinstance(value, kind) or (isinstance(value, bool) and kind is int):
+    plain = value if isinstance(value, kind) else native(value)
+    if not isinstance(plain, kind) or (isinstance(plain, bool) and kind is int):
         raise TypeError(f"{name} must be {kind.__name__}, not {type(value).__name__}")
-    return value
+    return plain
 
 
-def check_count(value: Any, name: str, least: int = 0) -> None:
-    """Check an argument that is a whole number of at least `least`. Raises: TypeError, ValueError."""
+def check_count(value: Any, name: str, least: int = 0) -> int:
+    """Return `value` if it is a whole number of at least `least`. Raises: TypeError, ValueError."""
     if isinstance(value, bool) or not hasattr(value, "__index__"):
         raise TypeError(f"{name} must be int, not {type(value).__name__}")
     if value < least:
         raise ValueError(f"{name} must be at least {least}, not {value}")
+    return int(value)
 
 
-def check_seconds(value: Any, name: str) -> None:
-    """Check an argument that is a duration. Raises: TypeError, ValueError."""
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError(f"{name} must be a number of seconds, not {type(value).__name__}")
-    if not value >= 0:  # also refuses NaN
-        raise ValueError(f"{name} must be 0 or more seconds, not {value}")
+def check_seconds(duration: Any, name: str) -> float:
+    """Return the seconds of a `Duration`, which must not be negative. Raises: TypeError, ValueError."""
+    plain = native(duration)
+    seconds = plain.total_seconds() if isinstance(plain, timedelta) else plain
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, not {type(duration).__name__}")
+    if not seconds >= 0:  # also refuses NaN
+        raise ValueError(f"{name} must be 0 or more seconds, not {seconds}")
+    return seconds
+
+
+def check_settings(settings: Any) -> dict[str, Any]:
+    """Return a mapping of settings, or None, as a dict in which a `timedelta` is text. Raises: TypeError."""
+    given = {} if settings is None else checked(settings, Mapping, "settings")
+    plain = {name: native(value) for name, value in given.items()}
+    return {
+        name: f"{value // timedelta(milliseconds=1)}ms" if isinstance(value, timedelta) else value
+        for name, value in plain.items()
+    }
 
 
 def payload_bytes(value: Any, name: str) -> bytes:
@@ -38,7 +68,7 @@ def payload_bytes(value: Any, name: str) -> bytes:
     if isinstance(value, str):
         return value.encode()
     try:
-        if not hasattr(value, "__index__") or hasattr(value, "__len__"):  # NumPy's integers are buffers too
+        if isinstance(value, bytes) or native(value) is value:  # NumPy's numbers are buffers too
             return bytes(value if hasattr(value, "__bytes__") else memoryview(value))
     except TypeError:
         pass
@@ -51,8 +81,9 @@ def check_several(values: object, call: str) -> None:
         raise TypeError(f"{call} takes an iterable of values, not one {type(values).__name__}; put it in a list")
 
 
-def check_offset(offset: T) -> T:
+def check_offset(offset: Any) -> Any:
     """Return `offset` if it is a number, `earliest` or `latest`. Raises: TypeError, ValueError."""
+    offset = native(offset)
     if offset in ("earliest", "latest") or (hasattr(offset, "__index__") and not isinstance(offset, bool)):
         return offset
     hint = '; for a group without a committed offset, write `committed(...) or "earliest"`' if offset is None else ""

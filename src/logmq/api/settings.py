@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import replace
 
-from logmq.arguments import check_seconds, checked
+from logmq.arguments import Duration, check_seconds, checked
 from logmq.client.address import Address, Login, parse_address
 from logmq.client.connection import SERVER
 from logmq.client.environment import PASSWORD, PASSWORD_FILE, SERVER_VARIABLE, USER, password_in_environment
@@ -15,12 +15,11 @@ TIMEOUT_S = 30.0
 """Long enough for a restart, and for a cluster to replace a broker that has died."""
 
 
-def check_timeout(timeout: float) -> float:
-    """Return a client's timeout if it is one. Raises: TypeError, ValueError."""
-    check_seconds(timeout, "timeout")
-    if not timeout:
+def check_timeout(timeout: Duration) -> float:
+    """Return the seconds of a client's timeout. Raises: TypeError, ValueError."""
+    if not (seconds := check_seconds(timeout, "timeout")):
         raise ValueError("timeout must be more than 0 seconds")
-    return min(timeout, 1e6)  # timers and requests cannot take infinity
+    return min(seconds, 1e6)  # timers and requests cannot take infinity
 
 
 def seeds_of(server: object, user: str | None, password: str | None) -> list[Address]:

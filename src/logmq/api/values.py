@@ -6,13 +6,14 @@ An argument of the wrong type raises TypeError. Nothing is converted silently, e
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import datetime, timedelta
-from typing import Any, TypeAlias, get_origin, is_typeddict
+from datetime import datetime
+from typing import Any, get_origin, is_typeddict
 
 import msgspec
 
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
+from logmq.arguments import Duration as Duration  # noqa: PLC0414 - the API's modules take it from here
 from logmq.arguments import check_count, check_seconds, checked, payload_bytes
 from logmq.client.errors import DecodeError
 from logmq.errors import InvalidGroupName
@@ -20,9 +21,6 @@ from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_M
 from logmq.model import check_topic_name
 from logmq.records import job_headers
 from logmq.records.records import encode_headers
-
-Duration: TypeAlias = float | timedelta
-"""Seconds, or a `timedelta`."""
 
 
 class Outgoing(msgspec.Struct, gc=False):
@@ -65,7 +63,7 @@ class ValueCodec:
             value_size = VARINTS[len(value)]
         body = b"".join((key_size, key or b"", value_size, value, b"\x00" if headers is None else _headers(headers)))
         if partition is not None:
-            check_count(partition, "partition")
+            partition = check_count(partition, "partition")
         return Outgoing(owner, 0, key, body, now_ms if timestamp is None else _ms(timestamp), partition)
 
     def typed(self, record: Record[Any]) -> Record[Any]:
@@ -121,7 +119,7 @@ def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object)
 
 def duration_ms(duration: object, name: str, least_ms: int, most_ms: int) -> int:
     """The milliseconds of a `Duration` that must lie in a range. Raises: TypeError, ValueError."""
-    seconds = _seconds(duration, name)
+    seconds = check_seconds(duration, name)
     if not least_ms <= seconds * 1000 <= most_ms:
         raise ValueError(f"{name} must be from {least_ms / 1000:g} to {most_ms // 1000} seconds, not {seconds:g}")
     return round(seconds * 1000)
@@ -129,13 +127,7 @@ def duration_ms(duration: object, name: str, least_ms: int, most_ms: int) -> int
 
 def wait_seconds(timeout: object) -> float | None:
     """The seconds of a timeout that is a `Duration` or None. Raises: TypeError, ValueError."""
-    return None if timeout is None else _seconds(timeout, "timeout")
-
-
-def _seconds(duration: Any, name: str) -> float:
-    seconds: float = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    check_seconds(seconds, name)
-    return seconds
+    return None if timeout is None else check_seconds(timeout, "timeout")
 
 
 def _header_pairs(headers: object) -> Sequence[tuple[Any, Any]]:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Literal, Self
 from msgspec.structs import replace
 
 from logmq.api.log import Log, Settings
-from logmq.arguments import check_count, check_offset, check_several, checked, payload_bytes
+from logmq.arguments import check_count, check_offset, check_settings, check_several, checked, payload_bytes
 from logmq.broker.producing.contents import Content
 from logmq.config import SYNC_NOTHING, config_of, show_address
 from logmq.embedded.at_exit import close_at_exit
@@ -61,7 +61,7 @@ class Broker(Log):
     """
 
     def __init__(self, path: str | os.PathLike[str] | None = None, **settings: object) -> None:
-        self._config = config_of({"port": 0, **settings})
+        self._config = config_of({"port": 0, **check_settings(settings)})
         self._path = None if path is None else Path(path).absolute()  # the program may change its directory
         if path is None and "sync" not in settings:
             self._config = replace(self._config, sync=SYNC_NOTHING)
@@ -293,7 +293,7 @@ class Broker(Log):
         Pass the `next_offset` of the last message that was processed. Raises `UnknownTopic`, `UnknownPartition`, or
         `GroupHasMembers` if the group has active members.
         """
-        check_count(offset, "offset")
+        offset = check_count(offset, "offset")
         running = self._thread()
         running.call(running.direct.commit(group, TopicPartition(topic, partition), offset))
 

@@ -5,11 +5,10 @@ Everything here runs on the broker's event loop.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import partial
 from typing import NamedTuple
 
-from logmq.arguments import checked
+from logmq.arguments import check_settings, checked
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import from_earliest, read
 from logmq.broker.consuming.records import NO_TIME, records_in
@@ -62,8 +61,8 @@ class Direct:
         """See `Broker.create_topic`."""
         checked(name, str, "a topic name")
         if partitions is not None:
-            checked(partitions, int, "partitions")
-        given = {} if settings is None else checked(settings, Mapping, "settings")
+            partitions = checked(partitions, int, "partitions")
+        given = check_settings(settings)
         texts = {setting: DEFAULT if value is None else str(value) for setting, value in given.items()}
         try:
             await self._broker.topics.create(name, format=Format.BATCH, partition_count=partitions, overrides=texts)

@@ -9,6 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from logmq.arguments import Duration, check_seconds
 from logmq.embedded import broker as embedded
 from logmq.embedded.host import ProgramHost
 from logmq.testing import jobs
@@ -54,9 +55,10 @@ class Broker(embedded.Broker):
         """Simulate a full disk: writes fail and reads still work. `fill(False)` makes writes succeed again."""
         self._set(lambda: setattr(self._faults, "is_full", full))
 
-    def delay(self, seconds: float) -> None:
+    def delay(self, seconds: Duration) -> None:
         """Delay the responses to produce and fetch requests by `seconds` from now on. `delay(0)` removes the delay."""
-        self._set(lambda: setattr(self._faults, "delay_s", seconds))
+        delay_s = check_seconds(seconds, "seconds")
+        self._set(lambda: setattr(self._faults, "delay_s", delay_s))
 
     def cut_connections(self) -> None:
         """Drop all client connections abruptly, as a network failure would. Clients can reconnect at once."""
@@ -77,7 +79,7 @@ class Broker(embedded.Broker):
             self._faults = Faults()
         self.start()
 
-    def move_time(self, seconds: float) -> None:
+    def move_time(self, seconds: Duration) -> None:
         """Move the broker's clock forward by `seconds`, without waiting.
 
         Timers that become due fire in the background: sessions and transactions time out, and the next retention check
@@ -87,7 +89,7 @@ class Broker(embedded.Broker):
         that renews its locks by itself and is still connected, as with `Topic.jobs` and `logmq work`. Other locks
         expire when their time has passed.
         """
-        running = self._thread()
+        running, seconds = self._thread(), check_seconds(seconds, "seconds")
         assert self._loop is not None
         move = partial(self._loop.move, seconds)
         running.call(jobs.move_time(running.started.broker, move, seconds, self._cut_off_workers))

@@ -50,7 +50,7 @@ def reported() -> Iterator[None]:
         raise SystemExit(ExitCode.INTERRUPTED) from None
     except Exception as error:
         if _is_broken_pipe(error):
-            _silence_stdout()
+            _silence_output()
             raise SystemExit(ExitCode.BROKEN_PIPE) from None
         known = explain(error)
         if known is None:
@@ -110,8 +110,12 @@ def _is_broken_pipe(error: Exception) -> bool:
     return isinstance(error, BrokenPipeError) or (is_invalid and sys.platform == "win32")
 
 
-def _silence_stdout() -> None:
-    # Python flushes standard output once more when it exits, and would complain there.
+def _silence_output() -> None:
+    # Python flushes both streams once more when it exits, and would complain there. They may be the same pipe.
     nowhere = os.open(os.devnull, os.O_WRONLY)
     os.dup2(nowhere, sys.stdout.fileno())
+    try:
+        sys.stderr.flush()
+    except OSError:
+        os.dup2(nowhere, sys.stderr.fileno())
     os.close(nowhere)

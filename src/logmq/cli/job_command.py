@@ -16,6 +16,7 @@ from contextlib import suppress
 from subprocess import PIPE
 from typing import TYPE_CHECKING, NamedTuple
 
+from logmq.cli.process_groups import Guard, stopping
 from logmq.cli.terminal import visible_text
 from logmq.limits import KIB
 
@@ -29,7 +30,6 @@ _TAIL_SIZE = 1_000
 """Bytes at the end of standard error that become part of the reason for a failure."""
 _LAST_OUTPUT_S = 0.5
 """How long to read on after the command has exited. A process that it left behind may keep the pipe open."""
-KILL_AFTER_S = 5.0
 
 
 class Result(NamedTuple):
@@ -86,34 +86,42 @@ class _Process(asyncio.SubprocessProtocol):
         self.exited.set_result(None)
 
 
-async def run_command(
-    command: Sequence[str], data: bytes, environment: dict[str, str], limit_s: float | None, stop: asyncio.Future[None]
-) -> Result:
-    """Run a command until it exits, `limit_s` has passed, or `stop` is done. Raises: OSError: it cannot be started."""
-    transport, process = await asyncio.get_running_loop().subprocess_exec(
-        _Process, *command, stdin=PIPE, stdout=None, stderr=PIPE, env=environment, start_new_session=True
-    )
-    stdin = transport.get_pipe_transport(0)
-    assert isinstance(stdin, asyncio.WriteTransport)
-    try:
-        stdin.write(data)
-        stdin.close()
-        await asyncio.wait([process.exited, stop], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
-        if was_stopped := not process.exited.done():
-            await _terminate(transport.get_pid(), process.exited)
-        await asyncio.wait([process.silent], timeout=_LAST_OUTPUT_S)
-    finally:
-        if stdin.get_write_buffer_size():
-            stdin.abort()
-        transport.close()
-    code = transport.get_returncode()
-    assert code is not None
-    return Result(code, was_stopped, visible_text(process.tail.decode(errors="replace").strip()))
+class JobCommand:
+    """Runs one command any number of times. Call `close` at the end. Raises: OSError."""
 
+    def __init__(self, command: Sequence[str], limit_s: float | None) -> None:
+        self._command = command
+        self._limit_s = limit_s
+        self._guard = Guard()
+        self._starting = asyncio.Lock()
+        """Held while a command starts, so that the guard learns of each one before the next starts."""
 
-async def _terminate(group_id: int, exited: asyncio.Future[None]) -> None:
-    """End a process group with SIGTERM, and whatever is left of it with SIGKILL."""
-    for number, wait_s in ((signal.SIGTERM, KILL_AFTER_S), (signal.SIGKILL, None)):
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(group_id, number)
-        await asyncio.wait([exited], timeout=wait_s)
+    def close(self) -> None:
+        """End the guard, which first stops any command that is still running."""
+        self._guard.close()
+
+    async def run(self, data: bytes, environment: dict[str, str], stop: asyncio.Future[None]) -> Result:
+        """Run the command until it exits, its time is up, or `stop` is done. Raises: OSError: it cannot be started."""
+        async with self._starting:
+            transport, process = await asyncio.get_running_loop().subprocess_exec(
+                _Process, *self._command, stdin=PIPE, stdout=None, stderr=PIPE, env=environment, start_new_session=True
+            )
+        stdin = transport.get_pipe_transport(0)
+        assert isinstance(stdin, asyncio.WriteTransport)
+        try:
+            with self._guard.watching(transport.get_pid()):
+                stdin.write(data)
+                stdin.close()
+                await asyncio.wait([process.exited, stop], timeout=self._limit_s, return_when=asyncio.FIRST_COMPLETED)
+                if was_stopped := not process.exited.done():
+                    for pause_s in stopping([transport.get_pid()]):
+                        await asyncio.sleep(pause_s)
+                    await process.exited
+            await asyncio.wait([process.silent], timeout=_LAST_OUTPUT_S)
+        finally:
+            if stdin.get_write_buffer_size():
+                stdin.abort()
+            transport.close()
+        code = transport.get_returncode()
+        assert code is not None
+        return Result(code, was_stopped, visible_text(process.tail.decode(errors="replace").strip()))

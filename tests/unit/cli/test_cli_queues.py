@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -18,6 +19,7 @@ from tests.integration.python.logs import until
 from tests.integration.python.test_jobs import counts, filled
 from tests.unit.cli.logmq_command import logmq
 
+from logmq.cli.process_groups import stopping
 from logmq.testing import Broker
 
 
@@ -43,6 +45,18 @@ def name() -> str:
 def work(name: str, script: str, *options: str) -> int:
     """Run a shell script for each job that is ready."""
     return logmq("work", name, "--group", name, "--idle-timeout", "0", *options, "--", "sh", "-c", script)
+
+
+@contextmanager
+def worker_process(name: str, script: str, *options: str, **streams: int) -> Iterator[subprocess.Popen[bytes]]:
+    """`logmq work` in a process group of its own. At the end, the file `finish` tells its scripts to exit."""
+    command = [str(Path(sys.executable).with_name("logmq")), "work", name, "-g", name, "-q", *options]
+    with subprocess.Popen([*command, "--", "sh", "-c", script], start_new_session=True, **streams) as process:
+        try:
+            yield process
+        finally:
+            Path("finish").touch()
+            process.kill()
 
 
 # -- logmq work --------------------------------------------------------------------------------------------------------
@@ -121,21 +135,80 @@ def test_a_signal_waits_for_the_running_job_and_a_second_gives_it_back(log: Brok
     """The first goes to the process group, as Ctrl-C does."""
     _, queue = filled(log, name, b"a", b"b")
     script = "touch started; until [ -e finish ]; do sleep 0.02; done"
-    command = [str(Path(sys.executable).with_name("logmq")), "work", name, "-g", name, "-q", "--", "sh", "-c", script]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, start_new_session=True) as process:
-        try:
-            until(Path("started").exists)
-            os.killpg(process.pid, signal.SIGINT)
-            assert b"waiting for running jobs" in process.stderr.readline()
-            if is_forced:
-                process.terminate()
-            else:
-                Path("finish").touch()
-            assert process.wait(60) == (130 if is_forced else 0)
-        finally:
+    with worker_process(name, script, stderr=subprocess.PIPE) as process:
+        until(Path("started").exists)
+        os.killpg(process.pid, signal.SIGINT)
+        assert b"waiting for running jobs" in process.stderr.readline()
+        if is_forced:
+            process.terminate()
+        else:
             Path("finish").touch()
-            process.kill()
+        assert process.wait(60) == (130 if is_forced else 0)
     assert [one.attempts for one in queue.list_jobs("ready")] == [0] * (1 + is_forced)
+
+
+@pytest.mark.parametrize("write", ["echo more", "trap '' PIPE; echo more"], ids=["SIGPIPE", "EPIPE"])
+def test_closed_output_ends_the_worker_and_costs_no_attempt(log: Broker, name: str, write: str) -> None:
+    """As with `2>&1 | head -1`."""
+    _, queue = filled(log, name, b"a", b"b", b"c", max_attempts=1)
+    script = f"echo first; until [ -e finish ]; do sleep 0.02; done; {write}"
+    with worker_process(name, script, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        assert process.stdout.readline() == b"first\n"
+        process.stdout.close()
+        Path("finish").touch()
+        assert process.wait(20) == 141
+    assert [one.attempts for one in queue.list_jobs("ready")] == [0, 0, 0]
+
+
+def test_an_idle_worker_ends_when_its_output_is_closed(log: Broker, name: str) -> None:
+    _, queue = filled(log, name, b"a")
+    with worker_process(name, "echo only", stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        process.stdout.close()
+        assert process.wait(20) == 141
+    assert counts(queue) == (0, 0, 0, 0)
+
+
+def test_a_worker_without_standard_output_runs_commands_that_print(log: Broker, name: str) -> None:
+    _, queue = filled(log, name, b"a")
+    line = f"{sys.executable} -m logmq work {name} -g {name} -n 1 -- echo lost >&- 2>&-"
+    assert subprocess.run(["sh", "-c", line], check=False).returncode == 0
+    assert counts(queue) == (0, 0, 0, 0)
+
+
+WITH_A_CHILD = """
+(trap 'sleep 0.2; touch cleaned-up; exit' TERM; touch started; until [ -e finish ]; do sleep 0.02; done) 2>/dev/null &
+wait
+"""
+"""A script that SIGTERM ends at once, while its child needs a moment."""
+
+
+def test_commands_do_not_outlive_a_killed_worker(log: Broker, name: str) -> None:
+    filled(log, name, b"a")
+    with worker_process(name, WITH_A_CHILD) as process:
+        until(Path("started").exists)
+        os.killpg(process.pid, signal.SIGKILL)
+        until(Path("cleaned-up").exists)
+
+
+def test_a_command_is_stopped_when_its_lock_is_lost(log: Broker, name: str) -> None:
+    """Its children have time to clean up, and the worker carries on."""
+    _, queue = filled(log, name, b"a", backoff=3600)
+    with worker_process(name, WITH_A_CHILD, "--lock-time", "1s", stderr=subprocess.PIPE) as process:
+        until(Path("started").exists)
+        log.expire_locks()
+        assert any(b"job 0-0 was stopped" in line for line in process.stderr)
+        assert Path("cleaned-up").exists()
+        assert process.poll() is None
+    assert [one.attempts for one in queue.list_jobs("delayed")] == [1]
+
+
+def test_what_ignores_sigterm_is_killed_after_five_seconds() -> None:
+    script = "trap '' TERM; echo; exec sleep 600"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE, start_new_session=True) as process:
+        process.stdout.readline()
+        assert sum(stopping([process.pid])) == pytest.approx(5)
+        assert process.wait(20) == -signal.SIGKILL
 
 
 # -- other commands ----------------------------------------------------------------------------------------------------

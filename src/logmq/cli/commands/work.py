@@ -7,7 +7,7 @@ import errno
 import shutil
 import signal
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,8 +19,9 @@ from logmq.api.asynchronous_jobs import AsyncJob, AsyncWorker
 from logmq.api.tasks import Changes, Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
-from logmq.cli.job_command import Result, environment_of, run_command
+from logmq.cli.job_command import JobCommand, Result, environment_of
 from logmq.cli.options import CountParameter, Quantity, parse_seconds
+from logmq.cli.standard_output import is_output_closed
 from logmq.cli.terminal import visible_text
 from logmq.client.address import Address
 from logmq.client.errors import TimedOut
@@ -32,6 +33,7 @@ REJECT_CODE = 65
 _NOT_RUNNABLE_CODES = (126, 127)
 """With these, shells and `env` report a program that is not executable or does not exist."""
 _CONCURRENCY_MAX = 1_000
+_WATCH_INTERVAL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +117,8 @@ def work(
             AsyncClient(server) as log,
             log.worker(group, [topic], lock_time=_seconds(lock_ms), name=name) as worker,
         ):
-            return await CommandWorker(worker, options).run(topic)
+            with closing(JobCommand(command, options.limit_s)) as job_command:
+                return await CommandWorker(worker, job_command, options).run(topic)
 
     raise SystemExit(asyncio.run(serve()))
 
@@ -143,16 +146,18 @@ def _check_program(program: str) -> None:
 class CommandWorker:
     """Takes a job whenever one of its slots is free, until it is told to stop."""
 
-    def __init__(self, worker: AsyncWorker, options: WorkOptions) -> None:
+    def __init__(self, worker: AsyncWorker, command: JobCommand, options: WorkOptions) -> None:
         self._worker = worker
+        self._command = command
         self._options = options
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
         self._changes = Changes()
-        self._running_count = self._taken_count = 0
+        self._running: dict[AsyncJob[Any], asyncio.Future[None]] = {}
+        """For each running job, the future that stops its command."""
+        self._taken_count = 0
         self._busy_until_s = self._loop.time()
-        self._is_stopping = self._is_taking = False
-        self._aborted: asyncio.Future[None] = self._loop.create_future()
+        self._is_stopping = self._is_taking = self._is_aborted = False
         self._failure: Exception | None = None
 
     async def run(self, topic: str) -> ExitCode:
@@ -161,22 +166,40 @@ class CommandWorker:
             if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
                 self._loop.add_signal_handler(number, self._on_signal)
         self._report(f"taking jobs from {topic} for group {self._options.group}")
+        watching = asyncio.create_task(self._watch())
         try:
             await self._take_all()
         except LogMQError as error:
             self._stop(error)
         await self._tasks.wait()
+        watching.cancel()
         if self._failure is not None:
             raise self._failure
-        return ExitCode.INTERRUPTED if self._aborted.done() else ExitCode.OK
+        return ExitCode.INTERRUPTED if self._is_aborted else ExitCode.OK
+
+    async def _watch(self) -> None:
+        """Stop the worker when its output is closed, and a command whose job another worker may get."""
+        while True:
+            await asyncio.sleep(_WATCH_INTERVAL_S)
+            self._check_output()
+            for job, stop in self._running.items():
+                if _lock_error(job) is not None and not stop.done():
+                    stop.set_result(None)
+
+    def _check_output(self) -> None:
+        if not self._is_stopping and is_output_closed():
+            self._stop(BrokenPipeError())
 
     def _on_signal(self) -> None:
         if not self._is_stopping:
-            if self._running_count:
-                _say(f"waiting for running jobs ({self._running_count}); press Ctrl-C again to stop them")
+            if self._running:
+                _say(f"waiting for running jobs ({len(self._running)}); press Ctrl-C again to stop them")
             self._stop()
-        elif not self._aborted.done():
-            self._aborted.set_result(None)
+            return
+        self._is_aborted = True
+        for stop in self._running.values():
+            if not stop.done():
+                stop.set_result(None)
 
     def _stop(self, failure: Exception | None = None) -> None:
         self._failure = self._failure or failure
@@ -187,22 +210,25 @@ class CommandWorker:
     async def _take_all(self) -> None:
         options = self._options
         while self._taken_count != options.count:
-            await self._changes.until(lambda: self._running_count < options.concurrency or self._is_stopping)
+            await self._changes.until(lambda: len(self._running) < options.concurrency or self._is_stopping)
             if self._is_stopping:
                 return
-            free = options.concurrency - self._running_count
+            free = options.concurrency - len(self._running)
             count = free if options.count is None else min(free, options.count - self._taken_count)
-            wait_s = None if self._running_count else self._idle_left_s()
+            wait_s = None if self._running else self._idle_left_s()
             self._is_taking = True
             jobs = await self._worker.take(count, timeout=wait_s)
             self._is_taking = False
+            if jobs:
+                self._check_output()
             if not jobs and wait_s is not None and not self._idle_left_s():
                 return
             for job in jobs:
                 if self._is_stopping:
                     await job.release(wait=False)
                 else:
-                    self._running_count, self._taken_count = self._running_count + 1, self._taken_count + 1
+                    self._running[job] = self._loop.create_future()
+                    self._taken_count += 1
                     self._tasks.start(self._work_on(job))
 
     def _idle_left_s(self) -> float | None:
@@ -217,9 +243,9 @@ class CommandWorker:
         except Exception as error:
             self._stop(error)
         finally:
-            self._running_count -= 1
+            del self._running[job]
             self._busy_until_s = self._loop.time()
-            if self._options.idle_s is not None and self._is_taking and not self._running_count:
+            if self._options.idle_s is not None and self._is_taking and not self._running:
                 self._worker.interrupt()  # the idle time begins now
             self._changes.notify()
 
@@ -229,7 +255,7 @@ class CommandWorker:
         for name in left_out:
             _say(f"job {job.id}: {name} is not set, because it is too long or contains a null byte")
         try:
-            result = await run_command(options.command, job.value or b"", environment, options.limit_s, self._aborted)
+            result = await self._command.run(job.value or b"", environment, self._running[job])
         except OSError as error:
             self._stop(StartupError(f"cannot run {options.command[0]}: {_why_not_started(error)}"))
             await job.release()
@@ -242,7 +268,13 @@ class CommandWorker:
         was_signalled = self._is_stopping and -result.code in (signal.SIGINT, signal.SIGTERM)  # as systemd does
         how = f"timed out after {self._options.limit_s or 0:g}s" if result.was_stopped else str(result)
         reason = f"{how}: {result.error_output}" if result.error_output else how
-        if self._aborted.done() if result.was_stopped else was_signalled:
+        if result.was_stopped and (error := _lock_error(job)) is not None:
+            _say(f"job {job.id} was stopped: {error}")
+        elif result.code not in (0, REJECT_CODE) and not result.was_stopped and is_output_closed(only_pipes=False):
+            self._stop(BrokenPipeError())
+            await job.release(wait=False)
+            _say(f"job {job.id} is given back ({how}), because standard output is closed")
+        elif self._is_aborted if result.was_stopped else was_signalled:
             await job.release(wait=False)
             _say(f"job {job.id} was interrupted, and is given back")
         elif result.code == 0 and not result.was_stopped:
@@ -259,6 +291,12 @@ class CommandWorker:
     def _report(self, news: str) -> None:
         if not self._options.quiet:
             _say(news)
+
+
+def _lock_error(job: AsyncJob[Any]) -> LogMQError | None:
+    """Why the broker has refused to renew a job's lock, if it has."""
+    error: LogMQError | None = job._hold.error
+    return error
 
 
 def _why_not_started(error: OSError) -> str:

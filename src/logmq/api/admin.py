@@ -17,7 +17,7 @@ from logmq.api.kafka.retry import is_in_doubt
 from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Record, TopicInfo
 from logmq.api.routing import Route
 from logmq.api.values import group_name, topic_name
-from logmq.arguments import check_count, checked
+from logmq.arguments import check_count, check_settings, checked
 from logmq.client import records
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
@@ -133,7 +133,7 @@ class Admin:
         """Set a group's offsets."""
         path, position = group_path(group), positions.parse(to, "to", self._now_ms())
         if partition is not None:
-            check_count(partition, "partition")
+            partition = check_count(partition, "partition")
         extent = await positions.extent_of(self._cluster, topic_name(topic), partition)
         found = await positions.resolve(self._cluster, extent, position)
         if isinstance(position, Mapping):  # the other partitions stay where they are
@@ -189,11 +189,8 @@ def record_of(topic: str, partition: int, found: records.Record) -> Record[Any]:
 
 def _topic_fields(partitions: int | None, settings: Any) -> dict[str, object]:
     if partitions is not None:
-        checked(partitions, int, "partitions")
-    return {
-        "partitions": partitions,
-        "settings": {} if settings is None else dict(checked(settings, Mapping, "settings")),
-    }
+        partitions = checked(partitions, int, "partitions")
+    return {"partitions": partitions, "settings": check_settings(settings)}
 
 
 def _key_in_url(key: bytes) -> str:

@@ -211,7 +211,7 @@ class AsyncClient(AsyncLog):
         *,
         user: str | None = None,
         password: str | None = None,
-        timeout: float = TIMEOUT_S,
+        timeout: Duration = TIMEOUT_S,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
         sessions = ClientSessions(partial(ClientSession, self._seeds, check_timeout(timeout), SYSTEM_CLOCK.now_ms))
@@ -353,7 +353,7 @@ class AsyncTopic(TopicHandle[T]):
         group: str | None = None,
         *,
         start: Position = "earliest",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         auto_commit: bool = True,
         partition: int | None = None,
     ) -> AsyncSubscription[T]:
@@ -495,7 +495,7 @@ class AsyncSubscription(FeedReader[T]):
         It does not wait for a list to fill up. Each list is from one partition and is never empty. With `auto_commit`,
         a list is committed after the loop has asked for the next one.
         """
-        check_count(size, "size", 1)
+        size = check_count(size, "size", 1)
         return _Batches(self, size)
 
     async def commit(self, message: Record[T] | None = None) -> None:

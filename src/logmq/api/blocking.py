@@ -53,7 +53,7 @@ class Client(Log):
         *,
         user: str | None = None,
         password: str | None = None,
-        timeout: float = TIMEOUT_S,
+        timeout: Duration = TIMEOUT_S,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
         self._runners = Runners(partial(ClientSession, self._seeds, check_timeout(timeout), SYSTEM_CLOCK.now_ms))
@@ -197,7 +197,7 @@ class Topic(TopicHandle[T]):
         group: str | None = None,
         *,
         start: Position = "earliest",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         auto_commit: bool = True,
         partition: int | None = None,
     ) -> Subscription[T]:
@@ -341,7 +341,7 @@ class Subscription(FeedReader[T]):
         It does not wait for a list to fill up. Each list is from one partition and is never empty. With `auto_commit`,
         a list is committed after the loop has asked for the next one.
         """
-        check_count(size, "size", 1)
+        size = check_count(size, "size", 1)
         return iter(partial(self._next_batch, size), [])
 
     def commit(self, message: Record[T] | None = None) -> None:

@@ -14,8 +14,8 @@ from logmq.api.group_feed import GroupFeed
 from logmq.api.record import Record
 from logmq.api.session import ClientSession
 from logmq.api.transactions import Draft
-from logmq.api.values import Duration, ValueCodec, group_name, with_job_headers
-from logmq.arguments import check_count, check_seconds, checked
+from logmq.api.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
+from logmq.arguments import check_count, checked
 from logmq.client.errors import ClientClosed
 
 T = TypeVar("T")
@@ -53,18 +53,16 @@ class TopicHandle(Generic[T]):
         return self._plan(start, partition)._replace(until=positions.parse(until, "until", self._codec.now_ms()))
 
     def _plan_subscription(
-        self, group: str | None, start: object, timeout: float | None, partition: int | None, auto_commit: bool
+        self, group: str | None, start: object, timeout: Duration | None, partition: int | None, auto_commit: bool
     ) -> ReadPlan:
         checked(auto_commit, bool, "auto_commit")
-        if timeout is not None:
-            check_seconds(timeout, "timeout")
         if group is not None and group_name(group) and partition is not None:
             raise ValueError("a group assigns the partitions: use either group= or partition=")
-        return self._plan(start, partition)._replace(idle_s=timeout)
+        return self._plan(start, partition)._replace(idle_s=wait_seconds(timeout))
 
     def _plan(self, start: object, partition: int | None) -> ReadPlan:
         if partition is not None:
-            check_count(partition, "partition")
+            partition = check_count(partition, "partition")
         return ReadPlan(self.name, partition, positions.parse(start, "start", self._codec.now_ms()), None)
 
     def _typed(self, record: Record[Any] | None) -> Record[T] | None:

@@ -49,10 +49,10 @@ def loop_plan(options: JobOptions, topic: str) -> tuple[WorkPlan, float | None]:
 
 def job_count(count: int, name: str, least: int) -> int:
     """Return `count` if one request can take so many jobs. Raises: TypeError, ValueError."""
-    check_count(count, name, least)
+    count = check_count(count, name, least)
     if count > JOBS_TAKEN_MAX:
         raise ValueError(f"{name} must be at most {JOBS_TAKEN_MAX}, not {count}")
-    return int(count)
+    return count
 
 
 def codec_of(topic: str | TopicHandle[Any]) -> ValueCodec:

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.requests import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Code, check
 from logmq.api.values import milliseconds
+from logmq.arguments import native
 from logmq.client.address import Address
 from logmq.client.records import offset_at
 from logmq.errors import OffsetOutOfRange, UnknownPartition
@@ -31,6 +32,9 @@ Parsed: TypeAlias = Offset | Time | Mapping[int, Offset]
 
 def parse(position: object, name: str, now_ms: int) -> Parsed:
     """Check a position that the program gave; an age counts from `now_ms`. Raises: TypeError, ValueError."""
+    position = native(position)
+    if isinstance(position, Mapping):
+        position = {native(index): native(one) for index, one in position.items()}
     match position:
         case "earliest":
             return "earliest"
@@ -47,7 +51,7 @@ def parse(position: object, name: str, now_ms: int) -> Parsed:
         case Mapping() if all(
             _is_offset(index) and (_is_offset(one) or one in _ENDS) for index, one in position.items()
         ):
-            return dict(position)
+            return position
         case Mapping():
             raise TypeError(f'{name} must map partitions to offsets, "earliest" or "latest"; not {position!r}')
         case str():

@@ -83,7 +83,7 @@ class QueueAdmin:
         """The jobs in a state, with bytes as their values."""
         _check_states([state], "list")
         if limit is not None:
-            check_count(limit, "limit", 1)
+            limit = check_count(limit, "limit", 1)
         jobs: list[JobInfo[Any]] = []
         after = ""
         while after is not None and len(jobs) != limit:

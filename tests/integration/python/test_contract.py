@@ -518,3 +518,9 @@ def test_the_twins_have_the_same_calls(kind) -> None:
 
     assert calls(getattr(logmq, kind)) == calls(getattr(logmq, f"Async{kind}"))
     assert calls(logmq.Log).items() <= calls(logmq.Broker).items()
+
+
+def test_durations_may_be_timedeltas(log, name) -> None:
+    log.create_topic(name, settings={"retention.ms": timedelta(days=7)})
+    log.topic(name).send(b"one")
+    assert values(log.topic(name).subscribe(timeout=timedelta(milliseconds=1))) == [b"one"]

@@ -1,28 +1,28 @@
 """Reads new messages into a queue, and decides for each whether it is ready, delayed or a duplicate.
 
 A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
-while enough jobs are ready, so a long backlog stays on disk. Batches without job headers are not decoded.
+while enough jobs are ready, so a long backlog stays on disk.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window, damaged_range
+from logmq.broker.queues.scanning import Found, Run, scan
 from logmq.broker.queues.state import Anchor, Failure, Purged, Range, Scanned
 from logmq.errors import (
     Damaged,
-    InvalidJobHeader,
     LogMQError,
     NotLeader,
     OffsetOutOfRange,
@@ -30,12 +30,9 @@ from logmq.errors import (
     Unavailable,
     UnreadableBatch,
 )
-from logmq.limits import DECOMPRESSED_SIZE_MAX, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
+from logmq.limits import QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
-from logmq.records.batches import CONTROL, HEADER_SIZE, RECORD_SIZE_MIN, BatchHeader
-from logmq.records.compression import CannotDecompress, decompress
-from logmq.records.job_headers import may_have_job_headers, read_job_headers
-from logmq.records.records import BatchRecord, MalformedRecord, decode
+from logmq.records.records import BatchRecord
 
 ReadMessages = Callable[[int, list[int]], Awaitable[dict[int, BatchRecord | None]]]
 """See `DeadLetters.messages`."""
@@ -48,86 +45,7 @@ _READ_AHEAD_MIN = 1_000
 _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
 """A queue without workers reads its topic this often at most, rather than after every commit."""
-_INLINE_COUNT_MAX = 500
-"""Records that are decoded on the event loop, in some 5 ms."""
 _KEYS_AT_ONCE = 2_000
-
-
-class _Run(NamedTuple):
-    """Consecutive messages that are ready at once."""
-
-    offsets: Sequence[int]
-    time_ms: int
-
-
-class _Message(NamedTuple):
-    """A message that needs a closer look."""
-
-    offset: int
-    time_ms: int
-    key: bytes | None
-    due_ms: int | None = None
-    dedup_id: bytes | None = None
-    error: str = ""
-
-
-def _examine(window: Window, unread: Range, *, needs_keys: bool) -> list[_Run | _Message | UnreadableBatch]:
-    """What a chunk has in a range, which ends between two batches. It may run on any thread."""
-    cursor, end = unread
-    if window.is_plain:
-        offsets = [offset for offset in window.offsets if cursor <= offset < end]
-        return [_Run(offsets, window.commit_time_ms(offsets[0]))] if offsets else []
-    data = window.chunk.data
-    needs_records = needs_keys or may_have_job_headers(data)
-    found: list[_Run | _Message | UnreadableBatch] = []
-    for position, header in window.headers:
-        if header.attributes & CONTROL or not header.record_count or not cursor < header.next_offset <= end:
-            continue
-        batch = data[position : position + header.size] if needs_records or header.compression else b""
-        try:
-            if (
-                header.record_count > header.last_offset_delta
-                and not needs_keys
-                and not _has_job_headers(header, batch)
-            ):
-                found.append(_Run(range(max(cursor, header.base_offset), header.next_offset), header.max_timestamp_ms))
-            else:
-                batch = batch or data[position : position + header.size]
-                found += [message for message in _messages(header, batch) if message.offset >= cursor]
-        except (MalformedRecord, CannotDecompress) as error:
-            found.append(UnreadableBatch(header.base_offset, header.next_offset, str(error)))
-    return found
-
-
-def _takes_long(window: Window, *, needs_keys: bool) -> bool:
-    """Whether `_examine` may have to decode or decompress so many records that other clients would notice."""
-    if sum([header.record_count for _, header in window.headers]) <= _INLINE_COUNT_MAX:
-        return False
-    is_compressed = any(header.compression for _, header in window.headers)
-    return needs_keys or is_compressed or may_have_job_headers(window.chunk.data)
-
-
-def _has_job_headers(header: BatchHeader, batch: bytes) -> bool:
-    """Raises: MalformedRecord, CannotDecompress."""
-    if not header.compression:
-        return may_have_job_headers(batch)
-    body = decompress(header.compression, batch[HEADER_SIZE:], DECOMPRESSED_SIZE_MAX)
-    if header.record_count > len(body) // RECORD_SIZE_MIN:
-        raise MalformedRecord(f"{len(body)} bytes cannot hold {header.record_count} records")
-    return may_have_job_headers(body)
-
-
-def _messages(header: BatchHeader, batch: bytes) -> Iterator[_Message]:
-    """Raises: MalformedRecord, CannotDecompress."""
-    next_offset, end = header.base_offset, header.next_offset
-    for record in decode(batch, DECOMPRESSED_SIZE_MAX):
-        if not next_offset <= record.offset < end:
-            raise MalformedRecord("the offsets of its records are out of order")
-        next_offset, sent_ms = record.offset + 1, min(max(0, record.timestamp_ms), 1 << 62)
-        try:
-            yield _Message(record.offset, sent_ms, record.key, *read_job_headers(record.headers, sent_ms))
-        except InvalidJobHeader as error:
-            yield _Message(record.offset, sent_ms, None, error=str(error))
 
 
 class Intake:
@@ -354,6 +272,12 @@ class Intake:
         self._queue.counters.lost += count
         self._queue.report_problem("messages", f"the messages of up to {count} jobs are deleted or unreadable: {cause}")
 
+    def report_malformed(self, index: int, offset: int, reason: str) -> None:
+        """Report the first job that can never run. A group without dead letters would otherwise leave no trace."""
+        if "malformed" not in self._queue.problems and not self._queue.settings.dead_letter_topic:
+            problem = f"jobs with malformed messages are discarded, starting with {JobId(index, offset)}: {reason}"
+            self._queue.report_problem("malformed", problem)
+
     # -- reading -----------------------------------------------------------------------------------------------------
 
     async def _read(self, indexes: list[int]) -> None:
@@ -371,7 +295,7 @@ class Intake:
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
         queue, jobs, bounds = self._queue, self._state.partitions[index], self._bounds(index)
-        unread, reader, order = self._damage.unread(index), queue.context.reader, queue.order
+        unread, reader = self._damage.unread(index), queue.context.reader
         cursor = unread.start
         try:
             window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=queue.settings.reads_uncommitted)
@@ -383,19 +307,16 @@ class Intake:
             self.report_lost(end - cursor, f"in partition {index}, {error}")
             queue.log.change(self._progress(index, unread, end))
             return
-        needs_keys = order is not None
-        if _takes_long(window, needs_keys=needs_keys):
-            found = await asyncio.to_thread(_examine, window, unread, needs_keys=needs_keys)
-        else:
-            found = _examine(window, unread, needs_keys=needs_keys)
-        queue.topic()  # it may have been replaced while it was read
         if window.is_plain and window.offsets:
             self._frame_size = len(window.chunk.data) / len(window.offsets)
-        end = window.chunk.next_offset
-        if end <= cursor and bounds is not None:  # the cursor was set into the middle of the last frame
-            end = self.end_of(bounds) if topic.format is Format.PLAIN else cursor
         was_empty = not jobs.ready.count
-        self._enter(self._progress(index, unread, max(cursor, end), self._anchors(index, window)), found)
+        async for found, next_offset in scan(window, unread, needs_keys=queue.order is not None):
+            queue.topic()  # it may have been replaced while it was read
+            end = max(cursor, next_offset)
+            if end == cursor and bounds is not None and topic.format is Format.PLAIN:
+                end = max(cursor, self.end_of(bounds))  # the cursor was set into the middle of the last frame
+            anchors = self._anchors(index, window) if next_offset == window.chunk.next_offset else None
+            self._enter(self._progress(index, unread, end, anchors), found)
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
@@ -428,7 +349,7 @@ class Intake:
         kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
         return [kept[0] if kept else window.anchor(0) or latest, latest]
 
-    def _enter(self, progress: Scanned, found: list[_Run | _Message | UnreadableBatch]) -> None:
+    def _enter(self, progress: Scanned, found: list[Found]) -> None:
         queue, index, now_ms = self._queue, progress.partition, self._clock.now_ms()
         ready, delayed = Columns(), Columns()
         ids: dict[bytes, int] = {}
@@ -436,11 +357,11 @@ class Intake:
         arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0
         for item in found:
             if isinstance(item, UnreadableBatch):
-                self.report_lost(item.next_offset - item.first_offset, f"in partition {index}, {item}")
+                failed[item.first_offset] = self._failure_of(index, item)
                 continue
             # Producers choose their timestamps, so these count only within what the broker itself has seen.
             arrived_ms = min(now_ms, max(earliest_ms, now_ms if item.time_ms < 0 else item.time_ms))
-            if isinstance(item, _Run):
+            if isinstance(item, Run):
                 ready.append_run(item.offsets, arrived_ms)
             elif item.error:
                 failed[item.offset] = Failure(0, item.error, now_ms)
@@ -461,7 +382,14 @@ class Intake:
             queue.note_due(min(delayed.values))
         if failed:
             queue.counters.dead += len(failed)
+            self.report_malformed(index, min(failed), failed[min(failed)].reason)
             queue.on_failed()
+
+    def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
+        """One dead job stands for the whole batch, since a few bytes can claim to be billions of messages."""
+        if others := batch.next_offset - batch.first_offset - 1:
+            self.report_lost(others, f"in partition {index}, {batch}")
+        return Failure(0, str(batch), self._clock.now_ms())
 
     def _is_duplicate(self, dedup_id: bytes, arrived_ms: int, new_ids: dict[bytes, int]) -> bool:
         """If it is not, the id is added to `new_ids`."""

@@ -6,6 +6,7 @@ positions of its records. Records are never decoded here: a part of a batch is a
 
 from __future__ import annotations
 
+import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
@@ -15,22 +16,28 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 
 from logmq.broker.queues.jobs import records_of
+from logmq.broker.queues.split import Split, body_of
 from logmq.broker.queues.state import Anchor, Range
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
-from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
+from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
-from logmq.records.batches import CONTROL, HEADER_SIZE, LOG_APPEND_TIME, BatchHeader
-from logmq.records.compression import CannotDecompress, decompress
-from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, record_positions, varint_at
+from logmq.records.batches import CONTROL, LOG_APPEND_TIME, BatchHeader
+from logmq.records.compression import CannotDecompress
+from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values
 from logmq.storage.conversion import NO_TIME
 from logmq.storage.engine import Chunk
+from logmq.turns import Turns
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
 
 _LARGE_COUNT = 200
+_INLINE_COUNT_MAX = 10_000
+_INLINE_SIZE_MAX = 2 * MIB
+"""A batch with more records, or one that expands to more bytes, is split on a thread."""
+_READS_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
@@ -64,6 +71,8 @@ class Selection(Struct):
     found: list[int] = []
     missing: list[int] = []
     """Their messages are deleted, damaged or malformed."""
+    malformed: dict[int, str] = {}
+    """What is wrong with each of the malformed ones."""
     damaged: list[Range] = []
     """The damaged ranges that were met."""
 
@@ -81,8 +90,7 @@ class Selection(Struct):
         """The messages by their offsets, in order, with None for those that cannot be read."""
         found: dict[int, BatchRecord | None] = dict.fromkeys(sorted(self.found + self.missing))
         for piece in self.batches():
-            with suppress(MalformedRecord, CannotDecompress):
-                found.update({record.offset: record for record in records_of(piece) if record.offset in found})
+            found.update({record.offset: record for record in records_of(piece)})
         return found
 
     def payloads(self) -> list[bytes] | None:
@@ -99,24 +107,23 @@ class Positions:
         """A header has the offset, the size and the checksum of its batch. The least recently used one comes first."""
         self._count = 0
 
-    def of(self, header: BatchHeader, body: bytes) -> array[int]:
-        """See `record_positions`."""
-        positions = self._by_header.pop(header, None)
-        if positions is None:
-            positions = array("I", record_positions(body, header.record_count))
-            if len(positions) < _LARGE_COUNT:
-                return positions
-            self._count += len(positions)
-        self._by_header[header] = positions
+    def get(self, header: BatchHeader) -> array[int] | None:
+        """Those of a batch, if they are known."""
+        return self._by_header.get(header)
+
+    def keep(self, split: Split) -> None:
+        """Keep those of a split, unless they are quick to find again."""
+        if len(split.positions) >= _LARGE_COUNT:
+            self._count += len(split.positions) - len(self._by_header.pop(split.header, ()))
+            self._by_header[split.header] = split.positions
         while self._count > QUEUE_POSITIONS_COUNT:
             self._count -= len(self._by_header.pop(next(iter(self._by_header))))
-        return positions
 
 
 class Window:
     """A chunk, and the offsets at which its frames or batches start."""
 
-    __slots__ = ("_positions", "_splits", "chunk", "headers", "is_plain", "offsets", "size")
+    __slots__ = ("_positions", "_split", "chunk", "headers", "is_plain", "offsets", "size")
 
     def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
         self._positions = positions
@@ -128,7 +135,8 @@ class Window:
             self.offsets = [chunk.first_offset + start for start in frames.walk(chunk.data)[0]]
         else:
             self.offsets = [header.base_offset for _, header in self.headers]
-        self._splits: dict[int, _Split] = {}
+        self._split: Split | None = None
+        """Only the last one, since a batch can expand a thousandfold."""
 
     @property
     def is_complete(self) -> bool:
@@ -149,7 +157,7 @@ class Window:
         """When a frame was stored, to the precision of the index; NO_TIME if another broker has read the chunk."""
         return next((mark.timestamp_ms for mark in self.chunk.marks if mark.offset > offset), NO_TIME)
 
-    def select(self, offsets: list[int], size_max: int, into: Selection) -> None:
+    async def select(self, offsets: list[int], size_max: int, into: Selection) -> None:
         """Add the messages at these offsets, all within the chunk, until `into` has about `size_max` bytes."""
         if self.is_plain:
             self._select_frames(offsets, size_max, into)
@@ -162,7 +170,7 @@ class Window:
                 into.missing.append(offsets[position])
                 position += 1
             else:
-                position += self._select_records(number, offsets[position:stop], size_max - into.size, into)
+                position += await self._select_records(number, offsets[position:stop], size_max - into.size, into)
 
     def _select_frames(self, offsets: list[int], size_max: int, into: Selection) -> None:
         data, first, starts = self.chunk.data, self.chunk.first_offset, self.offsets
@@ -184,79 +192,43 @@ class Window:
             into.pieces.append(_Payloads(found, payloads, self.commit_time_ms(found[0])))
             into.found += found
 
-    def _select_records(self, number: int, offsets: list[int], size_max: int, into: Selection) -> int:
+    async def _select_records(self, number: int, offsets: list[int], size_max: int, into: Selection) -> int:
         """Add messages of one batch. Returns how many of the offsets have been dealt with, at least one."""
         position, header = self.headers[number]
-        is_whole = len(offsets) == header.record_count == header.last_offset_delta + 1
-        if is_whole and (header.size <= size_max or len(offsets) == 1):
-            into.add(self.chunk.data[position : position + header.size], offsets)
-            return len(offsets)
-        try:
-            split = self.split(number)
-        except (MalformedRecord, CannotDecompress):
-            into.missing += offsets
-            return len(offsets)
-        offsets = offsets[: max(1, size_max * header.record_count // max(1, len(split.body)))]
-        split.select(offsets, into)
+        split, stored = self._split, b""
+        if split is None or split.header is not header:
+            try:
+                split = await self._split_batch(header, self.chunk.data[position : position + header.size])
+            except (MalformedRecord, CannotDecompress) as error:
+                into.missing += offsets
+                into.malformed |= dict.fromkeys(offsets, str(error))
+                return len(offsets)
+        if len(offsets) == header.record_count and (header.size <= size_max or len(offsets) == 1):
+            stored = self.chunk.data[position : position + header.size]
+        else:
+            offsets = offsets[: max(1, size_max * header.record_count // max(1, len(split.body)))]
+        part = split.part(offsets, stored)
+        if part.offsets:
+            into.add(part.batch, part.offsets)
+        if len(part.offsets) < len(offsets):
+            into.missing += sorted({*offsets}.difference(part.offsets))
+            into.malformed |= part.malformed
         return len(offsets)
 
-    def split(self, number: int) -> _Split:
-        """The records of a batch. Raises: MalformedRecord, CannotDecompress."""
-        split = self._splits.get(number)
-        if split is None:
-            position, header = self.headers[number]
-            stored = self.chunk.data[position + HEADER_SIZE : position + header.size]
-            body = decompress(header.compression, stored, DECOMPRESSED_SIZE_MAX)
-            split = _Split(header, body, self._positions.of(header, body))
-            self._splits = {number: split}  # only the last one, since a batch can expand a thousandfold
-            self.size = len(self.chunk.data) + len(split.body)
+    async def _split_batch(self, header: BatchHeader, batch: bytes) -> Split:
+        """Raises: MalformedRecord, CannotDecompress."""
+        positions, split = self._positions.get(header), None
+
+        def split_up_to(size_max: int) -> Split:
+            return Split(header, body_of(header, batch, size_max), positions)
+
+        if header.record_count <= _INLINE_COUNT_MAX:
+            with suppress(CannotDecompress):
+                split = split_up_to(_INLINE_SIZE_MAX)
+        self._split = split = split or await asyncio.to_thread(split_up_to, DECOMPRESSED_SIZE_MAX)
+        self._positions.keep(split)
+        self.size = len(self.chunk.data) + len(split.body)
         return split
-
-
-class _Split:
-    """The uncompressed records of a batch, and the position and offset of each."""
-
-    __slots__ = ("body", "header", "offsets", "positions")
-
-    def __init__(self, header: BatchHeader, body: bytes, positions: Sequence[int]) -> None:
-        """Raises: MalformedRecord."""
-        self.header = header
-        self.body = body
-        self.positions = positions
-        self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
-        if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
-            self.offsets = [header.base_offset + _offset_delta(body, position) for position in self.positions[:-1]]
-
-    def select(self, offsets: list[int], into: Selection) -> None:
-        """Add a batch of the records with these offsets."""
-        body, positions, header = self.body, self.positions, self.header
-        first = bisect_left(self.offsets, offsets[0])
-        if list(self.offsets[first : first + len(offsets)]) == offsets:
-            found, part = offsets, body[positions[first] : positions[first + len(offsets)]]
-        else:
-            numbers = {offset: bisect_left(self.offsets, offset) for offset in offsets}
-            found = [offset for offset, number in numbers.items() if offset in self.offsets[number : number + 1]]
-            part = b"".join([body[positions[numbers[offset]] : positions[numbers[offset] + 1]] for offset in found])
-            into.missing += sorted(numbers.keys() - found)
-        if found:
-            batch = batch_of(
-                body=part,
-                base_offset=header.base_offset,
-                last_offset_delta=found[-1] - header.base_offset,
-                record_count=len(found),
-                base_timestamp_ms=header.base_timestamp_ms,
-                max_timestamp_ms=header.max_timestamp_ms,
-                attributes=header.attributes & LOG_APPEND_TIME,
-            )
-            into.add(batch, found)
-
-
-def _offset_delta(body: bytes, position: int) -> int:
-    try:
-        _, attributes = varint_at(body, position)
-        return varint_at(body, varint_at(body, attributes + 1)[1])[0]
-    except IndexError:
-        raise MalformedRecord("a record is cut off") from None
 
 
 _Source = tuple[int, int]
@@ -287,7 +259,7 @@ class JobReader:
     async def select(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection:
         """The messages at ascending offsets, up to about `size_max` bytes. Raises: UnknownTopic, Unavailable."""
         selection, position, source = Selection(), 0, (topic.id, index)
-        partition = TopicPartition(topic.name, index)
+        partition, turns = TopicPartition(topic.name, index), Turns(_READS_PER_TURN)
         if not self._broker.alone:
             await self._broker.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
@@ -296,12 +268,13 @@ class JobReader:
             window = self._find(source, offset) if offset >= start else None
             end = max(start, offset + 1)
             if window is None and offset >= start:
+                await turns.next()
                 window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
             if window is None:
                 selection.missing += offsets[position : bisect_left(offsets, end, position)]
             else:
                 stop = bisect_left(offsets, window.chunk.next_offset, position)
-                window.select(offsets[position:stop], size_max, selection)
+                await window.select(offsets[position:stop], size_max, selection)
                 self.keep(source, window)
             position = len(selection.found) + len(selection.missing)
         return selection

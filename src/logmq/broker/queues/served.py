@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.dead_letters import DeadLetters
 from logmq.broker.queues.intake import READ_FAILURES, Intake
-from logmq.broker.queues.jobs import JobId, Taken, TakeRequest
+from logmq.broker.queues.jobs import Ack, JobId, Outcome, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
+from logmq.broker.queues.split import reason_for
 from logmq.broker.queues.state import Lock
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.model import Format, TopicMetadata
 from logmq.records.records import encode
+from logmq.turns import in_turns
 
 
 class Handout:
@@ -100,6 +104,7 @@ class ServedQueue:
                 return
             if selection.found:
                 break
+            await asyncio.sleep(0)
         attempts = list(map(lock.attempts.__getitem__, selection.found))
         payloads = selection.payloads() if handout.request.wants_values else None
         handout.taken.append(
@@ -124,7 +129,9 @@ class ServedQueue:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
         queue, offsets = self.queue, list(lock.attempts)
         selection = await queue.context.reader.select(topic, lock.partition, offsets, size_max)
-        if selection.missing:
+        if selection.malformed:
+            self._reject_malformed(lock, selection.malformed)
+        if len(selection.missing) > len(selection.malformed):
             selection = await self._replace_missing(lock, selection)
         queue.topic()  # it may have been replaced while it was read
         if not lock.attempts.keys() >= set(selection.found):
@@ -132,6 +139,16 @@ class ServedQueue:
         if len(selection.found) < len(lock.attempts):
             queue.give_back(lock, lock.attempts.keys() - selection.found)
         return selection
+
+    def _reject_malformed(self, lock: Lock, errors: dict[int, str]) -> None:
+        """Make dead letters of jobs whose messages no worker could decode."""
+        by_reason: dict[str, list[int]] = {}
+        for offset in sorted(errors.keys() & lock.attempts):
+            by_reason.setdefault(reason_for(errors[offset]), []).append(offset)
+        for reason, offsets in by_reason.items():
+            ack = Ack(self.queue.state.topic, lock.partition, offsets, Outcome.REJECT, lock.token, reason=reason)
+            self.queue.acknowledge(lock.worker, ack)
+            self.intake.report_malformed(lock.partition, offsets[0], reason)
 
     async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
         """Drop the jobs whose messages were deleted, and set those aside whose messages may come back.
@@ -141,7 +158,7 @@ class ServedQueue:
         index, lost, kept = lock.partition, list[int](), list[int]()
         for damaged in selection.damaged:
             self.damage.note(index, damaged)
-        for offset in selection.missing:
+        async for offset in in_turns([one for one in selection.missing if one not in selection.malformed], 1_000):
             if (record := await self.dead_letters.stand_in(index, offset)) is not None:
                 selection = Selection()
                 selection.add(encode([record]), [offset])

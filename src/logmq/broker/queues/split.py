@@ -1,0 +1,180 @@
+"""Cuts a batch into its records, and tells the malformed ones from the others. This module does no I/O.
+
+The broker stores the batches of Kafka producers without looking inside, so a record may be anything. Each one is
+checked before it is handed out: whoever gets a batch from here can decode it.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, RECORD_SIZE_MIN, BatchHeader
+from logmq.records.compression import decompress
+from logmq.records.records import MalformedRecord, batch_of, headers_at, record_positions, varint_at
+
+_CUT_OFF = "a record is cut off"
+_OUT_OF_ORDER = "the offsets of its records are out of order"
+_TIME_END = 1 << 63
+
+
+class Part(NamedTuple):
+    """What a batch has at some offsets."""
+
+    batch: bytes
+    """With exactly the records at `offsets`; empty if there are none."""
+    offsets: list[int]
+    malformed: dict[int, str]
+    """What is wrong with each record that was left out for that reason."""
+
+
+def body_of(header: BatchHeader, batch: bytes, size_max: int) -> bytes:
+    """The uncompressed records of a batch. Raises: MalformedRecord, CannotDecompress."""
+    body = decompress(header.compression, batch[HEADER_SIZE:], size_max)
+    if header.record_count > len(body) // RECORD_SIZE_MIN:
+        raise MalformedRecord(f"{len(body)} bytes cannot hold {header.record_count} records")
+    return body
+
+
+def reason_for(error: object) -> str:
+    """Why the job of a malformed message has failed."""
+    return f"the message cannot be decoded: {error}"
+
+
+class Split:
+    """The uncompressed records of a batch, and the position and offset of each."""
+
+    __slots__ = ("body", "header", "offsets", "positions")
+
+    def __init__(self, header: BatchHeader, body: bytes, positions: array[int] | None = None) -> None:
+        """`positions` are those of an earlier split of the same batch. Raises: MalformedRecord."""
+        self.header = header
+        self.body = body
+        self.positions = _positions(body, header.record_count) if positions is None else positions
+        self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
+        if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
+            self.offsets = self._stored_offsets()
+
+    def _stored_offsets(self) -> list[int]:
+        body, base = self.body, self.header.base_offset
+        try:
+            offsets = [
+                base + varint_at(body, varint_at(body, varint_at(body, position)[1] + 1)[1])[0]
+                for position in self.positions[:-1]
+            ]
+        except IndexError:
+            raise MalformedRecord(_CUT_OFF) from None
+        if offsets != sorted({offset for offset in offsets if base <= offset < self.header.next_offset}):
+            raise MalformedRecord(_OUT_OF_ORDER)
+        return offsets
+
+    def part(self, offsets: list[int], stored: bytes = b"") -> Part:
+        """The records at these ascending offsets. `stored` is the whole batch, if that may be returned as it is."""
+        body, positions, header = self.body, self.positions, self.header
+        first = bisect_left(self.offsets, offsets[0])
+        numbers: Sequence[int] = range(first, first + len(offsets))
+        if list(self.offsets[first : first + len(offsets)]) != offsets:
+            places = [(bisect_left(self.offsets, offset), offset) for offset in offsets]
+            numbers = [number for number, offset in places if offset in self.offsets[number : number + 1]]
+            offsets = [self.offsets[number] for number in numbers]
+        if malformed := self._malformed(numbers):
+            numbers = [number for number in numbers if self.offsets[number] not in malformed]
+            offsets = [self.offsets[number] for number in numbers]
+        if not numbers:
+            return Part(b"", [], malformed)
+        if stored and len(numbers) == header.record_count and positions[-1] == len(body):
+            return Part(stored, offsets, malformed)
+        if numbers[-1] - numbers[0] + 1 == len(numbers):
+            records = body[positions[numbers[0]] : positions[numbers[-1] + 1]]
+        else:
+            records = b"".join([body[positions[number] : positions[number + 1]] for number in numbers])
+        batch = batch_of(
+            body=records,
+            base_offset=header.base_offset,
+            last_offset_delta=offsets[-1] - header.base_offset,
+            record_count=len(offsets),
+            base_timestamp_ms=header.base_timestamp_ms,
+            max_timestamp_ms=header.max_timestamp_ms,
+            attributes=header.attributes & LOG_APPEND_TIME,
+        )
+        return Part(batch, offsets, malformed)
+
+    def _malformed(self, numbers: Sequence[int]) -> dict[int, str]:
+        """What is wrong with each of these records that cannot be decoded, by offset."""
+        doubtful = numbers
+        if abs(self.header.base_timestamp_ms) < _TIME_END // 2:
+            with suppress(IndexError):
+                doubtful = self._unusual(numbers)
+        return {self.offsets[number]: fault for number in doubtful if (fault := self._fault(number))}
+
+    def _unusual(self, numbers: Sequence[int]) -> list[int]:
+        """Leave out the records that are plainly sound: without headers, and with no number of more than two bytes.
+
+        It runs for every job, so the varints are read inline, at half the cost. Raises: IndexError.
+        """
+        body, positions, offsets, base = self.body, self.positions, self.offsets, self.header.base_offset
+        unusual = []
+        for number in numbers:
+            at = positions[number]
+            signs = body[at]
+            high = body[at + 1] if signs > 0x7F else 0
+            at += 3 if signs > 0x7F else 2  # the length and the attributes
+            if body[at] > 0x7F:  # the timestamp's delta
+                at += 1
+                high |= body[at]
+            delta = body[at + 1]
+            if delta > 0x7F:
+                at += 1
+                high |= body[at + 1]
+                delta += body[at + 1] - 1 << 7
+            at += 2
+            for _ in (0, 1):  # the key and the value
+                size = body[at]
+                if size > 0x7F:
+                    at += 1
+                    high |= body[at]
+                    size += body[at] - 1 << 7
+                at += 1 if size & 1 else 1 + (size >> 1)
+            is_whole = at + 1 == positions[number + 1] and not body[at]
+            if not is_whole or signs & 1 or high > 0x7F or delta != 2 * (offsets[number] - base):
+                unusual.append(number)
+        return unusual
+
+    def _fault(self, number: int) -> str:
+        """Follow the fields of a record as `decode` does. Returns what is wrong with it, if anything."""
+        body, header = self.body, self.header
+        try:
+            size, position = varint_at(body, self.positions[number])
+            end = position + size
+            delta_ms, position = varint_at(body, position + 1)
+            delta, position = varint_at(body, position)
+            size, position = varint_at(body, position)
+            size, position = varint_at(body, position + max(0, size))
+            _, position = headers_at(body, position + max(0, size), end)
+        except IndexError:
+            return _CUT_OFF
+        except MalformedRecord as error:
+            return str(error)
+        if position != end or end != self.positions[number + 1]:
+            return "a record does not match its declared length"
+        if header.base_offset + delta != self.offsets[number]:
+            return _OUT_OF_ORDER
+        fits = -_TIME_END <= header.base_timestamp_ms + delta_ms < _TIME_END
+        return "" if fits else "its timestamp does not fit into 64 bits"
+
+
+def _positions(body: bytes, count: int) -> array[int]:
+    """As `record_positions`. If a record reaches beyond the body, only those of the records before it."""
+    with suppress(MalformedRecord):
+        return array("I", record_positions(body, count))
+    positions = array("I", [0])
+    with suppress(MalformedRecord, IndexError):
+        while len(positions) <= count:
+            size, start = varint_at(body, positions[-1])
+            if not 0 <= size <= len(body) - start:
+                break
+            positions.append(start + size)
+    return positions

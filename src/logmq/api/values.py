@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, get_origin, is_typeddict
+from typing import Any
 
 import msgspec
 
@@ -167,9 +167,9 @@ def _conversions(kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable
         return _raw, bytes
     if kind is str:
         return lambda value: checked(value, str, "the value").encode(), bytes.decode
-    if _is_pydantic(kind):
-        return lambda value: _dump(checked(value, kind, "the value")), kind.model_validate_json
-    return _json_conversions(kind, name)
+    from logmq.api.json_values import json_conversions  # noqa: PLC0415 - topics of bytes and text do not need it
+
+    return json_conversions(kind, name)
 
 
 def _raw(value: object) -> bytes:
@@ -177,47 +177,3 @@ def _raw(value: object) -> bytes:
         return payload_bytes(value, "the value")
     except TypeError as error:
         raise TypeError(f"{error}; for JSON, use log.topic(name, type={type(value).__name__})") from None
-
-
-def _is_pydantic(kind: object) -> bool:
-    return isinstance(kind, type) and hasattr(kind, "model_validate_json")
-
-
-def _dump(model: Any) -> bytes:
-    encoded: bytes = model.model_dump_json(by_alias=True).encode()
-    return encoded
-
-
-def _encode_nested(value: object) -> msgspec.Raw:
-    if not _is_pydantic(type(value)):
-        raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
-    return msgspec.Raw(_dump(value))
-
-
-def _decode_nested(kind: Any, value: object) -> object:
-    if not _is_pydantic(kind):
-        raise TypeError(f"{kind} cannot be decoded from JSON")
-    return kind.model_validate_json(msgspec.json.encode(value))
-
-
-def _json_conversions(kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
-    from msgspec import inspect  # noqa: PLC0415 - topics of bytes and text do not need it
-
-    if kind is None or isinstance(inspect.type_info(kind), inspect.CustomType):
-        raise TypeError(f"type must be bytes, str, dict, a dataclass, a msgspec or pydantic type; not {name}")
-    encoder, decoder = (
-        msgspec.json.Encoder(enc_hook=_encode_nested),
-        msgspec.json.Decoder(kind, dec_hook=_decode_nested),
-    )
-    is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typeddict(kind)
-    required = kind if is_class and kind not in (Any, float) else object
-
-    def encode(value: object) -> bytes:
-        encoded = encoder.encode(checked(value, required, "the value"))
-        try:
-            decoder.decode(encoded)  # dataclasses do not check their fields, and every reader would fail on this one
-        except msgspec.ValidationError as error:
-            raise TypeError(f"the value is not a valid {name}: {error}") from None
-        return encoded
-
-    return encode, decoder.decode

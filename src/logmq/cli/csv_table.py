@@ -21,7 +21,7 @@ from itertools import chain, islice
 from json.encoder import encode_basestring
 from typing import NamedTuple
 
-from logmq.cli.csv_columns import POINT, Column, is_number
+from logmq.cli.csv_columns import Column, is_number
 from logmq.cli.input_file import CHUNK_SIZE, NOT_UTF8, InputFile, LineChunk, TextLines, UnusableInput
 from logmq.cli.terminal import ProgressListener
 
@@ -32,6 +32,10 @@ _SAMPLE_LINE_COUNT = 200
 _CELL_SIZE_MAX = 64 * 1024 * 1024
 """Characters in a cell. After a quote that is never closed, the rest of the file would be one cell."""
 _DELIMITER_LINE = re.compile(r'"?sep=(.)"?[,;\t]*\n')
+_ADDRESS = re.compile(r"[^@\s]+@[^@\s]+\.\w+|https?://\S+|\d+(?:\.\d+){3}")
+"""E-mail addresses, URLs and IP addresses, which are hardly the names of columns."""
+_LONE_QUOTE = re.compile(r'(?:^|\t)"(?!(?:[^"\t]|"")*+"[\t\n])')
+"""A cell between tabs that starts with a quote, but is not a quoted cell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +64,8 @@ class CsvTable:
         csv.field_size_limit(_CELL_SIZE_MAX)
         self._file = file
         self._read_size = 0
+        self._lacks_line_end, self._has_quoting = False, True
+        self._first_short_line: int | None = None
         sample = list(islice(self._lines(), (options.header_line or 0) + _SAMPLE_LINE_COUNT))
         named = _DELIMITER_LINE.fullmatch(sample[0]) if sample else None
         self._skipped_count = options.header_line - 1 if options.header_line else int(bool(named))
@@ -69,7 +75,9 @@ class CsvTable:
         self.notes: list[str] = []
         """What was detected, for the user to check."""
         names = list(options.columns) or self._read_header(sample, is_first=options.header_line is not None)
-        self._columns = _columns_of(names, options.text_columns)
+        self._columns = _columns_of(self._distinct(names), options.text_columns)
+        self._is_named = list(map(bool, names))
+        self._has_quoting = self._delimiter != "\t" or not self._has_lone_quotes()
         for block in self._blocks():
             for column, cells in zip(self._columns, block.columns, strict=True):
                 column.observe(cells, block.lines)
@@ -77,6 +85,10 @@ class CsvTable:
         self._checked_size = self._read_size
         self._kept = [bool(name) or column.has_cells for name, column in zip(names, self._columns, strict=True)]
         self._settle_types(options.decimal_mark)
+        if self._first_short_line is not None:
+            self.notes.append(f"line {self._first_short_line:,} has fewer cells than the header; the rest are null")
+        if not (options.columns or options.header_line) and {column.type for column in self.columns} == {"text"}:
+            self.notes.append("the first row is taken as the header; if it is data, name the columns with --columns")
 
     @property
     def columns(self) -> list[Column]:
@@ -96,9 +108,10 @@ class CsvTable:
             yield LineChunk(block.size, block.lines, [(template % row).encode() for row in rows])
 
     def _lines(self) -> Iterator[str]:
-        self._read_size = 0
-        for run in self._file.runs(TextLines(self._file.encoding, cr_ends_lines=True)):
+        self._read_size, text = 0, TextLines(self._file.encoding, cr_ends_lines=True)
+        for run in self._file.runs(text):
             self._read_size += run.size
+            self._lacks_line_end = text.lacks_last_line_end
             for number, line in zip(run.numbers, run.lines, strict=True):
                 try:
                     yield line.decode() + "\n"
@@ -107,7 +120,10 @@ class CsvTable:
 
     def _rows(self, lines: Iterable[str], *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
         """The rows in the lines after the skipped ones, each with the number of its first line."""
-        reader = csv.reader(lines, delimiter=self._delimiter, skipinitialspace=self._is_spaced, strict=strict)
+        quote = '"' if self._has_quoting else None
+        reader = csv.reader(
+            lines, delimiter=self._delimiter, quotechar=quote, skipinitialspace=self._is_spaced, strict=strict
+        )
         first = number = self._skipped_count + 1
         try:
             for row in reader:
@@ -117,6 +133,16 @@ class CsvTable:
             raise UnusableInput(
                 f"line {number:,}: a quoted cell is not closed properly ({error}); a quote inside it must be doubled"
             ) from None
+
+    def _has_lone_quotes(self) -> bool:
+        """Whether each line is a whole row, and some quotes are not CSV's. Many programs separate by tabs like this."""
+        tab_counts, has_lone_quote = set(), False
+        for line in filter(str.strip, islice(self._lines(), self._skipped_count, None)):
+            tab_counts.add(line.count("\t"))
+            has_lone_quote = has_lone_quote or ('"' in line and _LONE_QUOTE.search(line) is not None)
+        if is_found := has_lone_quote and tab_counts == {len(self._columns) - 1}:
+            self.notes.append("quotes are stored as part of the text, since they do not enclose whole cells")
+        return is_found
 
     def _blocks(self) -> Iterator[_Block]:
         """The rows that are not empty, column by column, in blocks that make about CHUNK_SIZE bytes of JSON."""
@@ -143,6 +169,13 @@ class CsvTable:
                 f"line {number:,} has {len(row)} cells, but the header has {width}; put quotes around cells that"
                 f" contain {self._delimiter!r}, or correct what was detected with --delimiter or --header-line"
             )
+        if any(self._is_named[len(row) :]):
+            if self._lacks_line_end:
+                raise UnusableInput(
+                    f"the file seems to be cut off: line {number:,} has {len(row)} of {width} cells and no line end;"
+                    " if it is complete, add a line end"
+                )
+            self._first_short_line = self._first_short_line or number
         return [*row, *[""] * width][:width]
 
     def _read_header(self, sample: Sequence[str], *, is_first: bool) -> list[str]:
@@ -154,34 +187,50 @@ class CsvTable:
                 raise UnusableInput(f"{self._file.name} has no line {self._skipped_count + 1:,}")
             return []
         number, header = rows[index]
-        if not is_first and any(map(is_number, header)):
+        if not is_first and _has_data(header):
             raise UnusableInput(
-                f"line {number:,} has numbers, so it does not look like a header; name the columns with --columns"
-                f" id,name,total, or use --header-line {number} if these are their names"
+                f"line {number:,} has numbers or addresses, so it does not look like a header; name the columns"
+                f" with --columns id,name,total, or use --header-line {number} if these are their names"
             )
         if any(_filled(row) for _, row in rows[:index]):
             self.notes.append(f"the header is in line {number:,}; the lines above it are skipped")
         self._skipped_count = number + sum(cell.count("\n") for cell in header)
         return [cell.strip() for cell in header]
 
+    def _distinct(self, names: Sequence[str]) -> list[str]:
+        """A name of its own for each column. Missing and repeated names get the number of their column."""
+        given, distinct = set(names), dict[str, None]()
+        for number, name in enumerate(names, 1):
+            own = name
+            if not name or name in distinct:
+                own = f"{name}_{number}" if name else f"column{number}"
+                while own in given or own in distinct:
+                    own += "_"
+                if name:
+                    self.notes.append(f"column {number} is stored as {own!r}, since another one is named {name!r}")
+            distinct[own] = None
+        return list(distinct)
+
     def _settle_types(self, given_mark: str | None) -> None:
-        """Choose the decimal mark. Spreadsheets that use a decimal comma separate cells with something else."""
-        only_mark = given_mark or (POINT if self._delimiter == "," else None)
-        proven = {column.decimal_mark for column in self._columns} - {None}
-        mark = only_mark or (proven.pop() if len(proven) == 1 else None)
+        """Choose the decimal mark of each column, and say why a column that began with numbers is text."""
         for column in self._columns:
-            column.settle(mark, is_only_mark=only_mark is not None)
+            if given_mark is None:
+                column.keep_doubtful_as_text(self._delimiter)
+            else:
+                column.use_mark(given_mark)
+        proven = {mark for column in self._columns if (mark := column.decimal_mark) is not None}
+        for column in self._columns:
+            column.detect_mark(proven, self._delimiter)
             if column.first_text_cell is not None:
                 line, text = column.first_text_cell
-                self.notes.append(f"column {column.name!r} is stored as text because line {line:,} has {text[:40]!r}")
+                hint = "; if that is a number, use --decimal-mark" if column.is_doubtful else ""
+                self.notes.append(
+                    f"column {column.name!r} is stored as text because line {line:,} has {text[:40]!r}{hint}"
+                )
 
 
 def _columns_of(names: Sequence[str], text_columns: Sequence[str]) -> list[Column]:
-    """A column for each name; those without one are numbered. Raises: UnusableInput."""
-    names = [name or f"column{number}" for number, name in enumerate(names, 1)]
-    for name, count in Counter(names).items():
-        if count > 1:
-            raise UnusableInput(f"{count} columns are named {name!r}; give each its own name")
+    """A column for each name. Raises: UnusableInput."""
     for name in text_columns:
         if name not in names:
             raise UnusableInput(f"there is no column {name!r}, only {', '.join(map(repr, names))}")
@@ -190,6 +239,10 @@ def _columns_of(names: Sequence[str], text_columns: Sequence[str]) -> list[Colum
 
 def _filled(row: Sequence[str]) -> int:
     return sum(bool(cell.strip()) for cell in row)
+
+
+def _has_data(row: Sequence[str]) -> bool:
+    return any(is_number(cell) or _ADDRESS.fullmatch(cell.strip()) for cell in row)
 
 
 def _delimiter_of(sample: Sequence[str]) -> str:
@@ -214,13 +267,16 @@ def _header_index(rows: Sequence[list[str]]) -> int:
     """The first row that is neither empty nor a title; `len(rows)` if there is none.
 
     A title starts in the first column and has fewer values than the rows of the table. An empty row follows it, or it
-    is a comment, or most of its cells are there but empty.
+    is a comment, or most of its cells are there but empty, or it is as wide as a header further down.
     """
     width = max(map(_filled, rows), default=0)
+    first_full = next((index for index, row in enumerate(rows) if _filled(row) == width), 0)
+    header_first = [_has_data(row) for row in rows[first_full : first_full + 2]] == [False, True]
     for index, (row, following) in enumerate(zip(rows, chain(rows[1:], [[]]), strict=False)):
         if not _filled(row):
             continue
         is_set_apart = not _filled(following) or row[0].startswith("#") or _filled(row) * 2 <= len(row)
-        if not (row[0].strip() and _filled(row) < width and is_set_apart):
+        is_above_header = header_first and len(row) >= width and not row[width - 1].strip()
+        if not (row[0].strip() and _filled(row) < width and (is_set_apart or is_above_header)):
             return index
     return len(rows)

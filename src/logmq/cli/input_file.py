@@ -62,6 +62,8 @@ class TextLines:
         self._held = b""
         """The start of the text until then; later a CR that an LF may follow."""
         self._count = 0
+        self.lacks_last_line_end = False
+        """Whether the text has ended in the middle of a line."""
         self.first_not_utf8: int | None = None
         """The number, from 1, of the first line that is not UTF-8 although it should be text."""
 
@@ -76,7 +78,9 @@ class TextLines:
         if self._stream is None:
             return self._cutter.finish()
         lines = self._cutter.feed(self._with_lf(self._stream.feed(b"", last=True), last=True))
-        return self._checked([*lines, *self._cutter.finish()])
+        rest = self._cutter.finish()
+        self.lacks_last_line_end = bool(rest)
+        return self._checked([*lines, *rest])
 
     def _with_lf(self, data: bytes, *, last: bool) -> bytes:
         """The text with each line end as an LF, as far as it is clear what the line ends are."""

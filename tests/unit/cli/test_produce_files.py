@@ -119,6 +119,10 @@ def test_a_cell_at_the_end_decides_the_type_of_the_first(shell: Shell, monkeypat
         ("a;b\nx;1.234\n", "line 2: '1.234' in column 'b'", ["--decimal-mark", ","], '{"a":"x","b":1234}'),
         ("a;b\nx;1,234\n", "--decimal-mark", ["--decimal-mark", ","], '{"a":"x","b":1.234}'),
         ("a;b\nx;1.100\n", "--decimal-mark", ["--text-column", "b"], '{"a":"x","b":"1.100"}'),
+        ('a,b\nx,"1,659"\n', "'1,659' in column 'b'", ["--decimal-mark", ","], '{"a":"x","b":1.659}'),
+        ("a;b\n24.12;1,659\n", "column 'b'", ["--text-column", "b"], '{"a":24.12,"b":"1,659"}'),
+        ('a,b\n"1,2","1,659"\n', "column 'b'", ["--decimal-mark", "."], '{"a":"1,2","b":1659}'),
+        ("ada@example.com\n", "does not look like a header", ["--columns", "a"], '{"a":"ada@example.com"}'),
         ("x,1\r", "line 1 has numbers", ["--columns", "a,b"], '{"a":"x","b":1}'),
         ("a,2026\nx,1\n", "--header-line 1", ["--header-line", "1"], '{"a":"x","2026":1}'),
         ("Orders\na,b\nx,1\n", "line 2 has 2 cells, but the header has 1", ["--header-line", "2"], '{"a":"x","b":1}'),
@@ -138,7 +142,7 @@ def test_nothing_is_guessed(shell: Shell, content: str | bytes, words: str, args
     [
         ("a.csv", 'a,b\n1,"x\ny"\n2,"z\n3,w\n', "line 4: a quoted cell is not closed"),
         ("a.csv", "a,b\n1,2\n3,4,5\n", "line 3 has 3 cells"),
-        ("a.csv", "a,a\n1,2\n", "2 columns are named 'a'"),
+        ("a.csv", "id,name,total,paid\n1,Ada,12.50,true\n2,Bob,17", "cut off: line 3 has 3 of 4 cells"),
         ("a.xlsx", "PK\x03\x04\n", "save the sheet as CSV"),
         ("a.json", '[{"a": 1}, {"a": 2}]', "jq -c '.[]'"),
         ("a.json", '[\n {"a": 1}\n]', "jq -c '.[]'"),
@@ -152,6 +156,32 @@ def test_a_file_that_cannot_be_read_is_refused(shell: Shell, name: str, content:
     """Nothing of it is stored."""
     assert words in shell.load(name, content, code=1)
     assert shell.stored() == []
+
+
+@pytest.mark.parametrize(
+    ("content", "values", "note"),
+    [
+        ('a,b\n"1,250","12,50"\n"2,500","7,90"\n', [{"a": 1.25, "b": 12.5}, {"a": 2.5, "b": 7.9}], ""),
+        ("ip;price\n192.168.100.101;1,5\n", [{"ip": "192.168.100.101", "price": 1.5}], ""),
+        ("a;b\n1.200.300;1,5\n", [{"a": "1.200.300", "b": 1.5}], "if that is a number, use --decimal-mark"),
+        ('a,b\n"101,102,103",1.5\n', [{"a": "101,102,103", "b": 1.5}], "column 'a' is stored as text"),
+        ('a\n"1,234,567"\n"2,000,000"\n', [{"a": 1_234_567}, {"a": 2_000_000}], ""),
+        ("version;user_ids\n1.10;7,12\n", [{"version": "1.10", "user_ids": "7,12"}], "'version' is stored as text"),
+        ("Ada\nBob\n", [{"Ada": "Bob"}], "the first row is taken as the header"),
+        ("a,b\n1\n2,3", [{"a": 1, "b": None}, {"a": 2, "b": 3}], "line 2 has fewer cells"),
+        ("a,b,\n1,2", [{"a": 1, "b": 2}], ""),
+        ("Report,,\nCreated,2026-01-01,\na,b,c\n1,x,3\n", [{"a": 1, "b": "x", "c": 3}], "the header is in line 3"),
+        ("Author,Ada,\na,b,c\n1,x,3\n", [{"a": 1, "b": "x", "c": 3}], "the header is in line 2"),
+        ("a,a,a_2\n1,2,3\n", [{"a": 1, "a_2_": 2, "a_2": 3}], "column 2 is stored as 'a_2_'"),
+        ('a\tb\n1\t"Big" sale\n2\t"x"\n', [{"a": 1, "b": '"Big" sale'}, {"a": 2, "b": '"x"'}], "quotes are stored"),
+        ('a\tb\n1\t"Big\n2\t12"\n', [{"a": 1, "b": '"Big'}, {"a": 2, "b": '12"'}], "quotes are stored"),
+        ('a\tb\n1\t"two\nlines"\n', [{"a": 1, "b": "two\nlines"}], ""),
+    ],
+)
+def test_cells_and_rows_are_read_as_a_person_sees_them(shell: Shell, content: str, values: list, note: str) -> None:
+    """Where that takes a decision, the user is told."""
+    assert note in shell.load("a.csv", content)
+    assert list(map(json.loads, shell.stored())) == values
 
 
 def test_one_column_can_prove_the_decimal_mark_of_another(shell: Shell) -> None:

@@ -7,16 +7,16 @@ import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
-from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
 from logmq.api import buffer
 from logmq.api.feed import ReadPlan, RecordFeed
-from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, noting_progress
+from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, one_call
 from logmq.api.log import Position, Settings
 from logmq.api.record import GroupInfo, Receipt, Record, TopicInfo
 from logmq.api.session import ClientSession, ClientSessions
-from logmq.api.settings import TIMEOUT_S, check_timeout, seeds_of
+from logmq.api.settings import seeds_of
+from logmq.api.timeouts import session_factory
 from logmq.api.values import Duration, ValueCodec, bytes_of, with_job_headers
 from logmq.arguments import check_count, check_several
 from logmq.client.address import Address
@@ -197,12 +197,15 @@ class AsyncClient(AsyncLog):
     - `server` is an address such as `"host:8080"`, or several in a list or separated by commas. `logmqs://host:port`
       uses TLS. The default is `LOGMQ_SERVER`, or else 127.0.0.1:8080.
     - `user` and `password` default to `LOGMQ_USER`, and to `LOGMQ_PASSWORD` or `LOGMQ_PASSWORD_FILE`.
-    - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`.
+    - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`; 30 by default.
+    - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
+      has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
 
     Raises `ValueError` for an invalid address or an incomplete login.
 
     Create one client and share it among tasks. It connects on its first call, so you can create it before the event
-    loop starts. Buffers and subscriptions belong to the event loop that opened them, and are not thread-safe.
+    loop starts. Buffers and subscriptions belong to the event loop that opened them, and are not thread-safe. A new
+    `async with` block opens a closed client again.
     """
 
     def __init__(
@@ -211,12 +214,17 @@ class AsyncClient(AsyncLog):
         *,
         user: str | None = None,
         password: str | None = None,
-        timeout: Duration = TIMEOUT_S,
+        timeout: Duration | None = None,
+        connect_timeout: Duration | None = None,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
-        sessions = ClientSessions(partial(ClientSession, self._seeds, check_timeout(timeout), SYSTEM_CLOCK.now_ms))
-        super().__init__(sessions, SYSTEM_CLOCK.now_ms)
+        self._new_session = session_factory(self._seeds, timeout, connect_timeout)
+        super().__init__(self._open(), SYSTEM_CLOCK.now_ms)
+
+    def _open(self) -> ClientSessions:
+        sessions = ClientSessions(self._new_session)
         weakref.finalize(self, sessions.close_soon)
+        return sessions
 
     async def close(self) -> None:
         """Send buffered messages, close all subscriptions, and disconnect. Calling it again does nothing.
@@ -226,6 +234,8 @@ class AsyncClient(AsyncLog):
         await self._sessions.close(flush=True)
 
     async def __aenter__(self) -> Self:
+        if self._sessions.is_closed:
+            self._sessions = self._open()
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -275,8 +285,8 @@ class AsyncTopic(TopicHandle[T]):
 
         Raises `TypeError` for an argument of the wrong type, a `RequestError` such as `MessageTooLarge` if the broker
         rejects the message, and `TimedOut` if retries do not help. After `OutcomeUnknown`, a subclass of `TimedOut`,
-        the message may have been stored; after any other error it was not. Cancelling the call does not withdraw the
-        message.
+        the message may have been stored; after any other error it was not. If the call is cancelled before the message
+        was sent, it is never sent.
         """
         headers = with_job_headers(headers, delay, due, dedup_id)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
@@ -304,7 +314,7 @@ class AsyncTopic(TopicHandle[T]):
         headers = with_job_headers(headers, delay, due, None)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         pending = self._session().buffer(self._codec)
-        with noting_progress(pending):
+        with one_call(pending):
             async with AsyncBuffer(pending, self):
                 if isinstance(items, AsyncIterable):
                     async for item in items:
@@ -564,6 +574,6 @@ class AsyncTransaction(TransactionBlock):
         self._begin(self._session())
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         draft = self._end()
-        await (self._session().transactions.commit(draft) if kind is None else draft.discard())
+        await (self._session().transactions.commit(draft) if error is None else draft.discard(error))

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from logmq.api import buffer
 from logmq.api.feed import ReadPlan, RecordFeed
 from logmq.api.group_feed import GroupFeed
-from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, noting_progress
+from logmq.api.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, one_call
 from logmq.api.log import Log, Position
 from logmq.api.record import Receipt, Record
 from logmq.api.runner import Runners, SessionThread
-from logmq.api.session import ClientSession
-from logmq.api.settings import TIMEOUT_S, check_timeout, seeds_of
+from logmq.api.settings import seeds_of
+from logmq.api.timeouts import session_factory
 from logmq.api.values import Duration, ValueCodec, bytes_of, with_job_headers
 from logmq.arguments import check_count, check_several
 from logmq.client.address import Address
@@ -39,12 +39,14 @@ class Client(Log):
     - `server` is an address such as `"host:8080"`, or several in a list or separated by commas. `logmqs://host:port`
       uses TLS. The default is `LOGMQ_SERVER`, or else 127.0.0.1:8080.
     - `user` and `password` default to `LOGMQ_USER`, and to `LOGMQ_PASSWORD` or `LOGMQ_PASSWORD_FILE`.
-    - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`.
+    - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`; 30 by default.
+    - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
+      has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
 
     Raises `ValueError` for an invalid address or an incomplete login.
 
     Create one client and share it: it is thread-safe. It connects on its first call, and again in each process after a
-    fork.
+    fork. A new `with` block opens a closed client again.
     """
 
     def __init__(
@@ -53,10 +55,15 @@ class Client(Log):
         *,
         user: str | None = None,
         password: str | None = None,
-        timeout: Duration = TIMEOUT_S,
+        timeout: Duration | None = None,
+        connect_timeout: Duration | None = None,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
-        self._runners = Runners(partial(ClientSession, self._seeds, check_timeout(timeout), SYSTEM_CLOCK.now_ms))
+        self._new_session = session_factory(self._seeds, timeout, connect_timeout)
+        self._open()
+
+    def _open(self) -> None:
+        self._runners = Runners(self._new_session)
         self._finalize = weakref.finalize(self, self._runners.close)  # also when the program exits
 
     def close(self) -> None:
@@ -67,6 +74,8 @@ class Client(Log):
         self._finalize()
 
     def __enter__(self) -> Self:
+        if not self._finalize.alive:
+            self._open()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -121,8 +130,8 @@ class Topic(TopicHandle[T]):
 
         Raises `TypeError` for an argument of the wrong type, a `RequestError` such as `MessageTooLarge` if the broker
         rejects the message, and `TimedOut` if retries do not help. After `OutcomeUnknown`, a subclass of `TimedOut`,
-        the message may have been stored; after any other error it was not. Interrupting the call does not withdraw the
-        message.
+        the message may have been stored; after any other error it was not. If the call is interrupted before the
+        message was sent, it is never sent.
         """
         headers = with_job_headers(headers, delay, due, dedup_id)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
@@ -152,7 +161,7 @@ class Topic(TopicHandle[T]):
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         runner = self._runner()
         pending = runner.session.buffer(self._codec, runner.call_soon)
-        with noting_progress(pending), Buffer(pending, runner, self):
+        with one_call(pending, runner.call_soon), Buffer(pending, runner, self):
             for item in items:
                 if pending.add(item, key_of(item), headers, None, partition):
                     runner.call(pending.drain())
@@ -405,11 +414,11 @@ class Transaction(TransactionBlock):
         self._begin(self._runner().session)
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         draft = self._end()
-        if kind is None:
+        if error is None:
             runner = self._runner()
             runner.call(runner.session.transactions.commit(draft))
         else:
             with suppress(ClientClosed):
-                self._runner().call(draft.discard())
+                self._runner().call(draft.discard(error))

@@ -68,6 +68,8 @@ class SendBuffer:
         self.taken_count = 0
         self.error: SendError | None = None
         """The failure, once it has been raised."""
+        self.waiting_since_s = 0.0
+        self.is_withdrawn = False
 
     def add(self, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> bool:
         """Take a message; returns whether the caller must now wait for `drain`. Raises: TypeError, SendError."""
@@ -121,6 +123,13 @@ class SendBuffer:
             self._unfinished.discard(self)
             self._unfinished = set()
 
+    def withdraw(self) -> None:
+        """At the end of `send_many`: if it was interrupted, what has not been sent yet is never sent."""
+        self._added.clear()
+        if self._unanswered_count:
+            self.is_withdrawn = True
+            self._sender.drop_withdrawn()
+
     def _linger(self) -> None:
         self._unfinished.add(self)
         asyncio.get_running_loop().call_later(_LINGER_S, self._stop_lingering)
@@ -139,17 +148,19 @@ class SendBuffer:
             self._not_stored.update(map(_NUMBER, messages))
         elif messages:
             self._unfinished.add(self)
+            if not self._unanswered_count:
+                self.waiting_since_s = asyncio.get_running_loop().time()
             self._unanswered_count += len(messages)
             self._sender.submit(self._topic, messages)
         else:
             self._answered(())
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """See `Owner.stored`."""
+        """See `SendListener.stored`."""
         self._answered(messages)
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """See `Owner.failed`."""
+        """See `SendListener.failed`."""
         (self._unknown if isinstance(error, OutcomeUnknown) else self._not_stored).update(map(_NUMBER, messages))
         unsent = []
         if self._failure is None or messages[0].number < self._failure[0]:

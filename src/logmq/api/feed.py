@@ -73,6 +73,10 @@ class PartitionCursor:
         """The offset after the last message that the reader got."""
         self.finished = offset
         """The offset after the last message that the reader is done with."""
+        self.batch_end = -1
+        """The offset after the last list of several messages that the reader got."""
+        self.singly_until = 0
+        """Before this offset the reader gets lists of one message, to find the one that fails its transaction."""
         self.committed = -1
         self.transactions: set[object] = set()
         """Those that are going to commit an offset of it."""
@@ -206,7 +210,7 @@ class RecordFeed:
         failing = [retry for retry in self._retries if retry.error is not None]
         if failing:
             retry = min(failing, key=lambda one: one.began_s)
-            left_s = max(retry.left_s, self._cluster.timeout_s - waited_s)
+            left_s = max(retry.left_s, retry.timeout_s - waited_s)
             if left_s <= 0:
                 raise retry.timed_out()
             return min(left_s, _WATCH_INTERVAL_S)

@@ -53,6 +53,8 @@ class GroupFeed(RecordFeed):
         self._assignment_work = Changes()
         """Notified when there may be a partition to release or to adopt."""
         self._left_uncommitted: list[int] = []
+        self._singly_until: dict[int, int] = {}
+        """By partition, for the cursors that read it again."""
 
     def cursor(self, cursor_id: int, partition: int) -> PartitionCursor | None:
         """The cursor that delivered a message, if the member still owns its partition. For any thread."""
@@ -90,6 +92,10 @@ class GroupFeed(RecordFeed):
             self._assignment_work.notify()
         cursor.transactions.discard(transaction)
         self._changes.notify()
+
+    def deliver_singly(self, cursor: PartitionCursor) -> None:
+        """When the partition is read again, hand out what the reader has had so far one message at a time."""
+        self._singly_until[cursor.partition] = max(cursor.handed, cursor.singly_until)
 
     # -- following the group -------------------------------------------------------------------------------------------
 
@@ -181,7 +187,7 @@ class GroupFeed(RecordFeed):
         if session == self._member.session and self._closing is None:
             for index in sorted(new & self._unadopted()):
                 cursor = PartitionCursor(index, committed.get(index, self._starts.get(index, 0)), id=next(_CURSOR_IDS))
-                cursor.committed = committed.get(index, -1)
+                cursor.committed, cursor.singly_until = committed.get(index, -1), self._singly_until.get(index, 0)
                 self._cursors[index] = cursor
             self._rearrange()
             self._changes.notify()

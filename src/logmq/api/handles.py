@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
+from operator import call
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from logmq.api import positions
@@ -70,12 +71,14 @@ class TopicHandle(Generic[T]):
 
 
 @contextmanager
-def noting_progress(pending: SendBuffer) -> Iterator[None]:
-    """Add to an error of the caller's iterable, or of one of its items, how far `send_many` came."""
+def one_call(pending: SendBuffer, call_soon: Callable[[Callable[[], None]], object] = call) -> Iterator[None]:
+    """The block of `send_many`: nothing is sent after it has ended, and an error says how far it came."""
     try:
         yield
-    except Exception as error:
-        if pending.error is None and not isinstance(error, ClientClosed):
+    except BaseException as error:
+        with suppress(ClientClosed):
+            call_soon(pending.withdraw)
+        if isinstance(error, Exception) and pending.error is None and not isinstance(error, ClientClosed):
             error.add_note(f"send_many stored the first {pending.taken_count} messages before this error")
         raise
 
@@ -105,9 +108,12 @@ class FeedReader(Generic[T]):
         cursor.finished = cursor.handed
         if not cursor.records or cursor.is_stopped:
             return []
+        count = 1 if cursor.records[0].offset < cursor.singly_until else min(size, len(cursor.records))
         take = cursor.records.popleft
-        batch = [take() for _ in range(min(size, len(cursor.records)))]
+        batch = [take() for _ in range(count)]
         cursor.handed = batch[-1].next_offset
+        if count > 1:
+            cursor.batch_end = cursor.handed
         return batch if self._typed is None else list(map(self._typed, batch))
 
     async def _commit(self, message: Record[T] | None) -> None:

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 from logmq.api.buffer import SendBuffer
 from logmq.api.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.group_feed import GroupFeed
-from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
 from logmq.api.record import Receipt, Record
 from logmq.api.routing import Route
 from logmq.api.sender import Sender
-from logmq.api.tasks import Tasks
+from logmq.api.tasks import Tasks, watch_for_ctrl_c
 from logmq.api.transactions import TransactionRunner
 from logmq.api.values import Outgoing, ValueCodec
 from logmq.arguments import checked
@@ -29,7 +29,10 @@ if TYPE_CHECKING:
 
 
 class _Awaited(asyncio.Future[Receipt]):
-    """The `Owner` of a single message."""
+    """The `SendListener` of a single message."""
+
+    waiting_since_s = 0.0
+    is_withdrawn = False
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
         if not self.done():
@@ -43,9 +46,15 @@ class _Awaited(asyncio.Future[Receipt]):
 class ClientSession:
     """Belongs to the event loop on which it was created. It connects when it first needs to."""
 
-    def __init__(self, seeds: Sequence[Address], timeout_s: float, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        seeds: Sequence[Address],
+        timeout_s: float,
+        now_ms: Callable[[], int],
+        connect: ConnectTimeout | None = None,
+    ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._cluster = ClusterClient(seeds, timeout_s)
+        self._cluster = ClusterClient(seeds, timeout_s, connect)
         self._now_ms = now_ms
         self._new_session = partial(ClientSession, seeds, timeout_s, now_ms)
         self._routes: dict[str, Route] = {}
@@ -58,6 +67,7 @@ class ClientSession:
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
         self.transactions = TransactionRunner(self._cluster, new_sender)
+        self.is_interrupted = watch_for_ctrl_c()
 
     @cached_property
     def admin(self) -> Admin:
@@ -76,10 +86,15 @@ class ClientSession:
     async def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message; returns its place once it is durable."""
         awaited = message.owner = _Awaited(loop=self._loop)
+        awaited.waiting_since_s = self._loop.time()
         self._sender.submit(topic, [message])
         self._awaited.add(awaited)
         try:
             return await awaited
+        except asyncio.CancelledError:
+            awaited.is_withdrawn = True
+            self._sender.drop_withdrawn()
+            raise
         finally:
             self._awaited.discard(awaited)
 
@@ -136,11 +151,11 @@ class ClientSessions:
         self._by_loop: dict[
             asyncio.AbstractEventLoop, tuple[ClientSession, asyncio.Future[bool], asyncio.Task[None]]
         ] = {}
-        self._is_closed = False
+        self.is_closed = False
 
     def current(self) -> ClientSession:
         """The session of the running loop. Raises: ClientClosed."""
-        if self._is_closed:
+        if self.is_closed:
             raise self._closed()
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
@@ -161,18 +176,19 @@ class ClientSessions:
 
     def close_soon(self) -> None:
         """Close all sessions in the background. For any thread."""
-        self._is_closed = True
+        self.is_closed = True
         for loop, (_, closing, _) in list(self._by_loop.items()):
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(_resolve, closing, True)
 
     @staticmethod
     async def _keep(session: ClientSession, closing: asyncio.Future[bool]) -> None:
-        flush = False
         try:
-            flush = await closing  # `asyncio.run` cancels this when it ends
-        finally:
-            await session.close(flush=flush)
+            flush = await closing
+        except asyncio.CancelledError:  # `asyncio.run` is ending
+            await session.close(flush=not session.is_interrupted())
+            raise
+        await session.close(flush=flush)
 
 
 def _resolve(closing: asyncio.Future[bool], flush: bool) -> None:

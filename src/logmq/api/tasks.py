@@ -1,8 +1,9 @@
-"""Background tasks that end together, and waiting for state that they change."""
+"""Background tasks that end together, waiting for state that they change, and why they were cancelled."""
 
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -65,3 +66,12 @@ class Changes:
         """Wait until a condition holds."""
         while not is_so():
             await self.wait()
+
+
+def watch_for_ctrl_c() -> Callable[[], bool]:
+    """A function that tells whether Ctrl-C has interrupted the `asyncio.run` that is running now.
+
+    Tasks only see a cancellation, as they do after a timeout. The difference is kept by the runner that handles SIGINT.
+    """
+    runner = getattr(getattr(signal.getsignal(signal.SIGINT), "func", None), "__self__", None)
+    return lambda: bool(getattr(runner, "_interrupt_count", 0))

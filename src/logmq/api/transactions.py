@@ -7,6 +7,7 @@ round trips, however long the block takes, and a block that raises has nothing t
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,16 +22,19 @@ from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMI
 from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.record import Record
 from logmq.api.sender import Sender
-from logmq.api.tasks import Tasks
+from logmq.api.tasks import Changes, Tasks
 from logmq.api.values import Outgoing, ValueCodec
-from logmq.client.errors import OutcomeUnknown, ServerError, TimedOut
-from logmq.errors import LogMQError, RequestError
+from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
+from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
 
 _ID_PREFIX = "logmq-client-"
 _TIMEOUT_MIN_MS = 10_000
 _ABORT_S = 3.0
 """A transaction that cannot be aborted in this time is aborted by the broker when it times out."""
+_REFUSALS_OF_A_MESSAGE = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
+_PLAIN_TOPIC = re.compile(r"topic \S+ is plain")
+"""A plain topic refuses every transaction, but Kafka's only code for that is INVALID_RECORD."""
 
 
 @dataclass(slots=True)
@@ -40,6 +44,7 @@ class Consumed:
     feed: GroupFeed
     first: int
     end: int
+    count: int = 0
 
 
 class Draft:
@@ -50,6 +55,12 @@ class Draft:
         self.messages: dict[str, list[Outgoing]] = {}
         self.consumed: dict[PartitionCursor, Consumed] = {}
         self.failure: Exception | None = None
+        self.waiting_since_s = 0.0
+        self.is_withdrawn = False
+        self.is_deciding = False
+        """Whether the broker may have been asked to commit it."""
+        self._unanswered_count = 0
+        self._answers = Changes()
 
     def send(self, codec: ValueCodec, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> None:
         """Add a message. Raises: TypeError, ValueError."""
@@ -63,27 +74,57 @@ class Draft:
             cursor.transactions.add(self)
             span = self.consumed.setdefault(cursor, Consumed(feed, record.offset, record.next_offset))
             span.first, span.end = min(span.first, record.offset), max(span.end, record.next_offset)
+            span.count += 1
+
+    async def write(self, sender: Sender) -> None:
+        """Send the messages, and wait until each has an outcome."""
+        self._unanswered_count = sum(map(len, self.messages.values()))
+        for topic, messages in self.messages.items():
+            sender.submit(topic, messages)
+        await self._answers.until(lambda: not self._unanswered_count)
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """See `Owner.stored`."""
+        """See `SendListener.stored`."""
+        self._answered(len(messages))
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """See `Owner.failed`."""
+        """See `SendListener.failed`."""
         self.failure = self.failure or error
+        self._answered(len(messages))
 
-    async def discard(self) -> None:
-        """Drop the transaction, whose block has raised."""
-        self.conclude(committed=False)
+    def _answered(self, count: int) -> None:
+        self._unanswered_count -= count
+        self._answers.notify()
 
-    def conclude(self, *, committed: bool, deliver_again: bool = False) -> None:
-        """Tell the subscriptions the outcome, on the event loop.
+    async def discard(self, error: BaseException) -> None:
+        """Drop the transaction, whose block has raised `error`."""
+        self.aborted(error)
 
-        Messages that a loop has left behind are delivered again if the transaction was not committed. For the one that
-        the loop is at, that depends on `deliver_again`: otherwise it counts as done when the loop body ends normally.
-        """
+    def committed(self) -> None:
+        """Tell the subscriptions that the transaction was committed, on the event loop."""
         for cursor, span in self.consumed.items():
-            rewind = not committed and (deliver_again or cursor.finished > span.first)
-            span.feed.transaction_ended(self, cursor, span.end if committed else None, rewind=rewind)
+            span.feed.transaction_ended(self, cursor, span.end, rewind=False)
+
+    def aborted(self, error: BaseException) -> None:
+        """Let the subscriptions deliver the consumed messages again, on the event loop.
+
+        A message that may have caused `error` would block its loop forever. So if it is the only one that the loop is
+        at, it counts as done when the loop goes on. The messages of a batch come again one by one, which isolates it.
+        """
+        is_suspect = _may_be_caused_by_a_message(error)
+        for cursor, span in self.consumed.items():
+            is_alone = len(self.consumed) == 1 and span.count == 1 and cursor.finished <= span.first
+            is_alone &= span.end != cursor.batch_end  # the last message of a batch stands for all of it
+            if is_suspect and not is_alone:
+                span.feed.deliver_singly(cursor)
+            span.feed.transaction_ended(self, cursor, None, rewind=not (is_suspect and is_alone))
+
+
+def _may_be_caused_by_a_message(error: BaseException) -> bool:
+    """Whether the same transaction with other messages might succeed, unlike after a missing right or an outage."""
+    if isinstance(error, ServerError):
+        return error.code in _REFUSALS_OF_A_MESSAGE and not _PLAIN_TOPIC.match(error.reason)
+    return isinstance(error, DecodeError) or (isinstance(error, Exception) and not isinstance(error, LogMQError))
 
 
 class TransactionRunner:
@@ -96,8 +137,14 @@ class TransactionRunner:
         self.running = Tasks()
 
     async def commit(self, draft: Draft) -> None:
-        """Store a draft. Cancelling the caller does not interrupt it. Raises: OutcomeUnknown; else nothing counts."""
-        error = await asyncio.shield(self.running.start(self._commit(draft)))
+        """Store a draft. Cancelling the caller aborts it, unless it is too late. Raises: as `Transaction`."""
+        task = self.running.start(self._commit(draft))
+        try:
+            error = await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if not draft.is_deciding:
+                task.cancel()
+            raise
         if error is not None:
             raise error
 
@@ -107,13 +154,12 @@ class TransactionRunner:
             if draft.messages or draft.consumed:
                 await producer.commit(draft)
         except BaseException as error:
-            # A refusal would come again with the same messages; after anything else, another attempt is right.
-            draft.conclude(committed=False, deliver_again=not isinstance(error, RequestError))
+            draft.aborted(error)
             await producer.sender.close()
             if not isinstance(error, Exception):
                 raise
             return error
-        draft.conclude(committed=True)
+        draft.committed()
         self._idle.append(producer)
         return None
 
@@ -132,10 +178,12 @@ class _Producer:
         await self._prepare()
         try:
             await self._write(draft)
-        except Exception:
+        except (Exception, asyncio.CancelledError):
+            await self.sender.close()
             with suppress(LogMQError):
                 await self._end(Retry("abort the transaction", _ABORT_S), commit=False)
             raise
+        draft.is_deciding = True
         await self._end(self._cluster.retry("commit the transaction"), commit=True)
 
     async def _prepare(self) -> None:
@@ -148,9 +196,7 @@ class _Producer:
         self._used_s = now_s
 
     async def _write(self, draft: Draft) -> None:
-        for topic, messages in draft.messages.items():
-            self.sender.submit(topic, messages)
-        await self.sender.drain()
+        await draft.write(self.sender)
         if isinstance(draft.failure, OutcomeUnknown):  # whatever was stored is aborted
             cause = draft.failure.__cause__ or draft.failure
             raise TimedOut(f"the transaction was aborted: {cause}") from cause

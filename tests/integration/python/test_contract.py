@@ -6,6 +6,7 @@ import inspect
 import pickle
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import islice
@@ -451,6 +452,47 @@ def test_a_loop_with_transactions_processes_each_message_once(log, name) -> None
             work(*failure)
     work(-1, -1)
     assert values(target.read()) == [0, 2, 4, 6, 8, 10]
+
+
+@pytest.mark.parametrize("cause", ["the broker", "the block"])
+def test_a_transaction_that_no_message_has_failed_is_repeated(broker, log, name, cause) -> None:
+    """The loop catches the error and goes on, and gets the same message until the cause is fixed."""
+    source, target, seen = numbers(log, name, 2), log.topic(f"{name}-plain"), []
+    plain_topic(broker, log, target.name, b"old")
+    with source.subscribe(name, timeout=0) as messages:
+        for message in messages:
+            seen.append(message.value)
+            if len(seen) == 3:
+                log.convert_topic(target.name)
+            with suppress(logmq.LogMQError), log.transaction() as transaction:
+                transaction.consumed(message)
+                if cause == "the block" and len(seen) < 3:
+                    log.describe_topic(f"{name}-missing")
+                transaction.send(target, b"%d" % message.value)
+    assert (seen, values(target.read())) == ([0, 0, 0, 1], [b"old", b"0", b"1"])
+
+
+@pytest.mark.parametrize("cause", ["the broker", "the block"])
+def test_only_the_bad_message_of_a_batch_is_skipped(log, name, cause) -> None:
+    source, target = numbers(log, name, 6), log.topic(f"{name}-copy")
+    with source.subscribe(name, timeout=0) as messages:
+        for batch in messages.batches(3):
+            with suppress(logmq.MessageTooLarge, AssertionError), log.transaction() as transaction:
+                transaction.consumed(batch)
+                for message in batch:
+                    assert cause == "the broker" or message.value != 1
+                    transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
+    assert (values(target.read()), log.lag(name, name)) == ([b"0", b"2", b"3", b"4", b"5"], 0)
+
+
+def test_a_batch_with_a_transaction_for_each_message_goes_on_after_a_bad_one(log, name) -> None:
+    source, target = numbers(log, name, 3), log.topic(f"{name}-copy")
+    with source.subscribe(name, timeout=0) as messages:
+        for message in next(messages.batches()):
+            with suppress(logmq.MessageTooLarge), log.transaction() as transaction:
+                transaction.consumed(message)
+                transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
+    assert values(target.read()) == [b"0", b"2"]
 
 
 def test_a_transaction_around_a_loop(log, name) -> None:

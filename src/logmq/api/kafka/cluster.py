@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from math import inf
 from typing import Any, NamedTuple
 
 from logmq.api.kafka.link import Links
@@ -42,10 +43,19 @@ class Layout(NamedTuple):
         return leader
 
 
+@dataclass(slots=True)
+class ConnectTimeout:
+    """For how long calls retry while no broker accepts a connection. All sessions of a client share one."""
+
+    seconds: float = inf
+    is_for_first_contact: bool = False
+    """Whether it ends once a broker has answered."""
+
+
 class ClusterClient:
     """One broker or several, first reached at `seeds`. All of them share the first seed's TLS options and login."""
 
-    def __init__(self, seeds: Sequence[Address], timeout_s: float) -> None:
+    def __init__(self, seeds: Sequence[Address], timeout_s: float, connect: ConnectTimeout | None = None) -> None:
         self.timeout_s = timeout_s
         self.links = Links()
         """For requests that the broker answers without waiting for new messages."""
@@ -53,10 +63,21 @@ class ClusterClient:
         self._brokers: dict[int, Address] = {}
         self._current = seeds[0]
         self._idle_http: list[tuple[Address, HttpLink]] = []
+        self._connect = connect or ConnectTimeout()
+        self._refused_s: dict[Address, float] = {}
+        """When a connection to each address last failed, since the last answer of any broker."""
 
     def retry(self, action: str) -> Retry:
         """Attempts with the client's timeout."""
-        return Retry(action, self.timeout_s)
+        return Retry(action, self.timeout_s, self._connect_limit_s)
+
+    def _connect_limit_s(self, began_s: float) -> float:
+        """The connect timeout, if every broker has been tried in vain since `began_s`."""
+        is_unreachable = all(self._refused_s.get(address, -inf) >= began_s for address in self._known())
+        return self._connect.seconds if is_unreachable else inf
+
+    def _known(self) -> list[Address]:
+        return list(dict.fromkeys([*self._seeds, *self._brokers.values()]))
 
     async def close(self) -> None:
         """Close all connections."""
@@ -134,10 +155,20 @@ class ClusterClient:
         try:
             yield address
         except LogMQError as error:
+            if isinstance(error, CannotConnect):
+                self._refused_s[address] = asyncio.get_running_loop().time()
+            else:
+                self._reached()
             if is_transient(error) and self._current == address:
-                known = list(dict.fromkeys([*self._seeds, *self._brokers.values()]))
+                known = self._known()
                 self._current = known[(known.index(address) + 1) % len(known)] if address in known else known[0]
             raise
+        self._reached()
+
+    def _reached(self) -> None:
+        self._refused_s.clear()
+        if self._connect.is_for_first_contact:
+            self._connect.seconds = inf
 
 
 class CoordinatorClient:

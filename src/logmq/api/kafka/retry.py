@@ -6,6 +6,7 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Awaitable, Callable
+from math import inf
 from random import Random
 from typing import TypeVar
 
@@ -20,7 +21,8 @@ _log = logging.getLogger("logmq.client")
 _FIRST_PAUSE_S, _PAUSE_MAX_S = 0.02, 1.0
 _ATTEMPT_S = 10.0
 """How long a broker may be silent before another attempt is made; a third of the timeout if that is longer."""
-_ATTEMPT_MIN_S = 0.5
+ATTEMPT_MIN_S = 0.5
+"""How long a request may wait for its answer even if the deadline passes meanwhile."""
 _QUIET_S = 2.0
 """Failures that end sooner, as with most restarts and leader changes, are not logged."""
 
@@ -38,12 +40,20 @@ def is_in_doubt(error: BaseException) -> bool:
     return isinstance(error, ConnectionLost | Unavailable)
 
 
-class Retry:
-    """The attempts at one thing. `action` completes the sentence "cannot ...", as in `send to orders/0`."""
+def _with_hint(error: LogMQError) -> str:
+    return f"{error}; is it running? start it with: logmq serve" if isinstance(error, CannotConnect) else str(error)
 
-    def __init__(self, action: str, timeout_s: float) -> None:
+
+class Retry:
+    """The attempts at one thing. `action` completes the sentence "cannot ...", as in `send to orders/0`.
+
+    `limit_s` may shorten the timeout. It gets the time at which the attempts began.
+    """
+
+    def __init__(self, action: str, timeout_s: float, limit_s: Callable[[float], float] = lambda _: inf) -> None:
         self._action = action
         self._timeout_s = timeout_s
+        self._limit_s = limit_s
         self._loop = asyncio.get_running_loop()
         self.in_doubt = False
         """Set by the caller once an attempt may have been carried out."""
@@ -57,21 +67,31 @@ class Retry:
         self._has_warned = False
 
     @property
+    def timeout_s(self) -> float:
+        """For how long attempts are made."""
+        return self._timeout_s if self.error is None else min(self._timeout_s, self._limit_s(self.began_s))
+
+    @property
     def left_s(self) -> float:
         """The time until the deadline."""
-        return self.began_s + self._timeout_s - self._loop.time()
+        return self.began_s + self.timeout_s - self._loop.time()
 
     @property
     def attempt_s(self) -> float:
         """How long the next attempt may wait for an answer."""
-        return max(_ATTEMPT_MIN_S, min(self.left_s, max(_ATTEMPT_S, self._timeout_s / 3)))
+        return max(ATTEMPT_MIN_S, min(self.left_s, self.full_attempt_s))
+
+    @property
+    def full_attempt_s(self) -> float:
+        """The same for an attempt that also serves calls with later deadlines."""
+        return max(ATTEMPT_MIN_S, min(self._timeout_s, max(_ATTEMPT_S, self._timeout_s / 3)))
 
     def failed(self, error: LogMQError) -> float:
         """Note a transient failure; returns how long to pause."""
         self.error = error
-        if not self._has_warned and self._timeout_s - self.left_s >= _QUIET_S and self.left_s > 0:
+        if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True
-            _log.warning("cannot %s yet, retrying: %s", self._action, error)
+            _log.warning("cannot %s yet, retrying: %s", self._action, _with_hint(error))
         pause_s, self._pause_s = self._pause_s, min(2 * self._pause_s, _PAUSE_MAX_S)
         return pause_s * Random().uniform(0.5, 1.0)  # not the module's generator, which the program may have seeded
 
@@ -83,14 +103,17 @@ class Retry:
             self.restart()
         await asyncio.sleep(self.failed(error))
 
-    def timed_out(self) -> TimedOut:
-        """The error for a deadline that has passed."""
-        message = f"cannot {self._action} within {self._timeout_s:g} s: {self.error}"
+    def timed_out(self, *, in_doubt: bool | None = None) -> TimedOut:
+        """The error for a deadline that has passed. `in_doubt` overrides the attribute."""
+        failed = f"cannot {self._action} within {self.timeout_s:g} s" if self.timeout_s else f"cannot {self._action}"
+        cause = self.error or "no answer within that time"
         error: TimedOut
-        if self.in_doubt:
-            error = OutcomeUnknown(f"{message}; the broker may or may not have done it")
+        if self.in_doubt if in_doubt is None else in_doubt:
+            error = OutcomeUnknown(f"{failed}: {cause}; the broker may or may not have done it")
+        elif isinstance(cause, CannotConnect):
+            error = Unreachable(f"{failed}: {_with_hint(cause)}", cause)
         else:
-            error = Unreachable(message, self.error) if isinstance(self.error, CannotConnect) else TimedOut(message)
+            error = TimedOut(f"{failed}: {cause}")
         error.__cause__ = self.error
         return error
 

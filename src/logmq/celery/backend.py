@@ -6,7 +6,6 @@ import logging
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import suppress
 from queue import Empty
 from typing import Any
 
@@ -18,9 +17,11 @@ from celery.result import GroupResult, allow_join_result
 from kombu.utils.encoding import ensure_bytes
 
 import logmq
+import logmq.celery.worker
 from logmq.celery.chords import Chord
 from logmq.celery.errors import ConnectionFailed, kombu_error, translating_errors
 from logmq.celery.namespace import Namespace, Url, end_offsets
+from logmq.celery.publishing import deduplicating
 from logmq.celery.waiting import Arrivals, ResultWatcher
 from logmq.config.quantities import parse_duration
 
@@ -66,6 +67,7 @@ class Backend(KeyValueStoreBackend):
 
     supports_autoexpire = True
     supports_native_join = True
+    supports_result_compression = True
 
     def __init__(self, app: Any, url: str | None = None, **kwargs: Any) -> None:
         super().__init__(app=app, url=url, **kwargs)
@@ -114,16 +116,6 @@ class Backend(KeyValueStoreBackend):
         """Remove a key."""
         self.set(key, None)
 
-    def _store_result(
-        self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **kwargs: Any
-    ) -> Any:
-        """Celery looks up the result first, so as not to overwrite a success. A success can skip that request."""
-        if state != states.SUCCESS:
-            return super()._store_result(task_id, result, state, traceback, request, **kwargs)
-        meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
-        self.set(self.get_key_for_task(task_id), self.encode({**meta, "task_id": task_id}))
-        return result
-
     @translating_errors
     def _look_up(self, key: bytes) -> logmq.Record[bytes] | None:
         try:
@@ -159,14 +151,9 @@ class Backend(KeyValueStoreBackend):
         """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         pending = {self.get_key_for_task(id): id for id in task_ids}
-        keys, newest = list(pending), dict[bytes, logmq.Record[bytes]]()
-        with self._namespace.shared(ResultWatcher).watch(keys, self._end_offsets) as arrivals:
+        with self._namespace.shared(ResultWatcher).watch(list(pending), self._end_offsets) as arrivals:
             for record in self._records(pending, arrivals, deadline_s, interval or 0.5, on_interval):
-                key = record.raw_key or b""
-                if key not in pending or record.value is None or not _is_newer(record, newest.get(key)):
-                    continue
-                newest[key] = record
-                meta = self.decode_result(record.value)
+                key, meta = record.raw_key or b"", self.decode_result(record.value)
                 if on_message is not None:
                     on_message(meta)
                 if meta["status"] in states.READY_STATES:
@@ -183,16 +170,20 @@ class Backend(KeyValueStoreBackend):
     ) -> Iterator[logmq.Record[bytes]]:
         """The stored records of the `pending` keys and their new ones, until the caller has removed all keys."""
         unread, interval_end_s = list(pending)[::-1], time.monotonic() + interval_s
+        newest: dict[bytes, logmq.Record[bytes]] = {}
         while pending:
             wait_s = 0.0 if unread else min(deadline_s, interval_end_s) - time.monotonic()
-            with suppress(Empty):
-                arrival = arrivals.get(timeout=max(0.0, wait_s))
-                if isinstance(arrival, Exception):
-                    raise kombu_error(arrival) from arrival
-                yield arrival
+            if (arrival := _next_arrival(arrivals, wait_s)) is not None:
+                if (key := arrival.raw_key or b"") in newest and arrival.offset <= newest[key].offset:
+                    unread.append(key)  # either a lookup has overtaken it, or offsets are reused after a restore
+                elif key in pending and arrival.value is not None:
+                    newest[key] = arrival
+                    yield arrival
                 continue
             if unread:
-                if (key := unread.pop()) in pending and (record := self._look_up(key)) is not None:
+                key = unread.pop()
+                if key in pending and (record := self._look_up(key)) and not _is_same(record, newest.get(key)):
+                    newest[key] = record
                     yield record
                 continue
             began_s = time.monotonic()
@@ -232,16 +223,26 @@ class Backend(KeyValueStoreBackend):
             return
         entry = ensure_bytes(self.encode([request.id, state, self.encode_result(result, state)]))
         chord = translating_errors(self._chord)(request.group)
-        entries = translating_errors(chord.finish_part)(request.id, request.group_index, entry)
-        if entries is None:
+        completion = translating_errors(chord.finish_part)(request.id, request.group_index, entry)
+        if completion is None:
             return
         callback = maybe_signature(request.chord, app=self.app)
-        try:
-            callback.delay(self._chord_results(request.group, entries))
-        except Exception as error:
-            _log.exception("Chord %r raised: %r", request.group, error)
-            self.chord_error_from_stack(callback, error if isinstance(error, ChordError) else _chord_error(error))
-        chord.close()
+        with deduplicating(b"%s %d" % (self.get_key_for_chord(request.group), completion.offset)):
+            try:
+                callback.delay(self._chord_results(request.group, completion.results))
+            except Exception as error:
+                _log.exception("Chord %r raised: %r", request.group, error)
+                self.chord_error_from_stack(callback, error if isinstance(error, ChordError) else _chord_error(error))
+        translating_errors(chord.close)()
+
+    def resume_chord(self, request: Any) -> None:
+        """Count a part that has stored its success, in case its process died before it could do that itself.
+
+        Celery takes a stored success to mean that nothing is left to do.
+        """
+        meta = self.get_task_meta(request.id, cache=False)
+        if meta["status"] == states.SUCCESS:
+            self.on_chord_part_return(request, states.SUCCESS, meta["result"])
 
     def _chord(self, group_id: str) -> Chord:
         retentions, lifetime_s = self._namespace.shared(_Retentions), max(self._lifetime_s, _CHORD_LIFETIME_S)
@@ -261,9 +262,18 @@ class Backend(KeyValueStoreBackend):
         return values
 
 
-def _is_newer(record: logmq.Record[bytes], than: logmq.Record[bytes] | None) -> bool:
-    """Whether a record was stored later. After a restore it may have a lower offset nevertheless."""
-    return than is None or record.offset > than.offset or (record.timestamp_ms or 0) > (than.timestamp_ms or 0)
+def _next_arrival(arrivals: Arrivals, wait_s: float) -> logmq.Record[bytes] | None:
+    try:
+        arrival = arrivals.get(timeout=max(0.0, wait_s))
+    except Empty:
+        return None
+    if isinstance(arrival, Exception):
+        raise kombu_error(arrival) from arrival
+    return arrival
+
+
+def _is_same(record: logmq.Record[bytes], other: logmq.Record[bytes] | None) -> bool:
+    return other is not None and (record.offset, record.value) == (other.offset, other.value)
 
 
 def _chord_error(cause: Exception) -> ChordError:

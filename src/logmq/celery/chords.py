@@ -6,10 +6,14 @@ which says how many entries come before some offset. Any checkpoint, however old
 
     partition    |--- other chords ---|-- a - b ---- c --|-- d --- e -|
                                       start              checkpoint: 3  ^ e counts 5
+
+A part that is delivered twice also finds the chord complete, but not by its own entry. It waits for the other part to
+close the chord, and takes its place if that does not happen, as the other part has then probably died.
 """
 
 from __future__ import annotations
 
+import time
 import zlib
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -22,6 +26,9 @@ _CHECKPOINT_SIZE = 32 * 1024
 """A part that had to read more bytes than this stores a new checkpoint."""
 _RECORD_OVERHEAD_SIZE = 200
 _ADDED = "added"
+_TAKEOVER_S = 5.0
+"""How long the part that completes a chord has to send the callback, before a repeated part sends it too."""
+_POLL_S = 0.05
 
 
 class Checkpoint(NamedTuple):
@@ -31,6 +38,13 @@ class Checkpoint(NamedTuple):
     start: int
     offset: int
     finished: int
+
+
+class Completion(NamedTuple):
+    """The offset of the entry that completed a chord, and the first result of each part, in the order of the parts."""
+
+    offset: int
+    results: list[bytes]
 
 
 class Chord:
@@ -51,8 +65,8 @@ class Chord:
         """Wait for one part more than the size says."""
         self._parts.send(b"", key=self._key, headers={_ADDED: "1"}, partition=self._checkpoint().partition)
 
-    def finish_part(self, task_id: str, index: int | None, result: bytes) -> list[bytes] | None:
-        """Store the result of a part. Returns the results of all parts in order if this was the last one."""
+    def finish_part(self, task_id: str, index: int | None, result: bytes) -> Completion | None:
+        """Store the result of a part. Returns a completion if the caller has to send the callback and then `close`."""
         checkpoint = self._checkpoint()
         headers = {"task": task_id, "index": "" if index is None else str(index)}
         end = self._parts.send(result, key=self._key, headers=headers, partition=checkpoint.partition).offset + 1
@@ -61,18 +75,39 @@ class Chord:
         finished_max = checkpoint.finished + end - checkpoint.offset  # if all entries since then are this chord's
         if finished_max < int(size) or self._count(checkpoint, end) < int(size):
             return None
-
         # A task that was delivered twice was counted twice, so the count is only an upper bound.
-        entries = [one for one in self._read(checkpoint.partition, checkpoint.start, end) if one.raw_key == self._key]
-        parts = {one.headers["task"]: one for one in entries if _ADDED not in one.headers}
-        if len(parts) < int(size) + sum([_ADDED in one.headers for one in entries]):
+        completion = self._completion(checkpoint, end, int(size))
+        if completion is None or (completion.offset < end - 1 and self._wait_until_closed()):
             return None
-        return [one.value for one in sorted(parts.values(), key=lambda one: float(one.headers["index"] or "inf"))]
+        return completion
 
     def close(self) -> None:
         """Forget the chord once its callback is sent, so that a part that runs again does not send it again."""
         self._state.send(None, key=self._size_key)
         self._state.send(None, key=self._key)
+
+    def _completion(self, checkpoint: Checkpoint, end: int, size: int) -> Completion | None:
+        parts: dict[str | None, logmq.Record[bytes]] = {}
+        for entry in self._read(checkpoint.partition, checkpoint.start, end):
+            if entry.raw_key != self._key:
+                continue
+            if _ADDED in entry.headers:
+                size += 1
+                continue
+            parts.setdefault(entry.headers["task"], entry)
+            if len(parts) >= size:
+                ordered = sorted(parts.values(), key=lambda one: float(one.headers["index"] or "inf"))
+                return Completion(entry.offset, [one.value for one in ordered])
+        return None
+
+    def _wait_until_closed(self) -> bool:
+        """Returns False if the chord is still open when it is time to take over."""
+        deadline_s = time.monotonic() + _TAKEOVER_S
+        while self._get(self._size_key) is not None:
+            if time.monotonic() >= deadline_s:
+                return False
+            time.sleep(_POLL_S)
+        return True
 
     def _checkpoint(self) -> Checkpoint:
         if (stored := self._get(self._key)) is None:

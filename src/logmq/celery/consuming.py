@@ -15,10 +15,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import kombu
-from celery.worker import state
 
 import logmq
 from logmq.celery.bindings import Bindings
+from logmq.celery.celery_state import waiting_task_count
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
 from logmq.celery.following import start_thread
 from logmq.celery.messages import incoming, start_now
@@ -124,7 +124,7 @@ class JobTaker:
 
     def _is_running_low(self) -> bool:
         """Whether there is room for at least as many jobs as are waiting to start."""
-        return self._room() >= len(self._ready) + len(state.reserved_requests) - len(state.active_requests)
+        return self._room() >= len(self._ready) + waiting_task_count()
 
     def _room(self) -> int:
         room = _READY_MAX - len(self._ready)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
-from celery import current_task
 from kombu.exceptions import OperationalError
 
 import logmq
+from logmq.celery.celery_state import is_in_task, is_terminating
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -18,6 +20,7 @@ T = TypeVar("T")
 RETRY_PAUSE_S = 1.0
 _TASK_PATIENCE_S = 3600.0
 """How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
+_is_patient = ContextVar("logmq.celery.is_patient", default=False)
 
 
 class ConnectionFailed(OperationalError):
@@ -45,12 +48,22 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
             try:
                 return function(*args, **kwargs)
             except logmq.LogMQError as error:
-                if not (isinstance(error, logmq.TimedOut) and _is_in_worker() and time.monotonic() < deadline_s):
+                if not (isinstance(error, logmq.TimedOut) and _should_wait() and time.monotonic() < deadline_s):
                     raise kombu_error(error) from error
             time.sleep(RETRY_PAUSE_S)
 
     return translated
 
 
-def _is_in_worker() -> bool:
-    return bool(current_task) and not (current_task.request.called_directly or current_task.request.is_eager)
+@contextmanager
+def waiting_out_outages() -> Iterator[None]:
+    """Within this block, wait for the broker for as long as a task would."""
+    token = _is_patient.set(True)
+    try:
+        yield
+    finally:
+        _is_patient.reset(token)
+
+
+def _should_wait() -> bool:
+    return is_in_task() or (_is_patient.get() and not is_terminating())

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import atexit
+import hashlib
 import logging
 import threading
 from collections import deque
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 
 import logmq
 from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
@@ -25,6 +28,24 @@ _FLUSH_WAIT_S = 2.0
 
 _Route = tuple[logmq.Topic[bytes], str | None]
 """A topic, and the key of the record. Only temporary queues need the routing key there."""
+
+_occasion: ContextVar[bytes | None] = ContextVar("logmq.celery.occasion", default=None)
+
+
+@contextmanager
+def deduplicating(occasion: bytes) -> Iterator[None]:
+    """Make queues skip the tasks that are sent in this block, if their ids were already sent for the same occasion."""
+    token = _occasion.set(occasion)
+    try:
+        yield
+    finally:
+        _occasion.reset(token)
+
+
+def _dedup_id(message: Outgoing) -> str | None:
+    if (occasion := _occasion.get()) is None or (task_id := message.envelope["headers"].get("id")) is None:
+        return None
+    return hashlib.sha256(repr((occasion, task_id)).encode()).hexdigest()[:32]
 
 
 class Publisher:
@@ -58,7 +79,7 @@ class Publisher:
         if not routes and message.is_task:
             _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
         for topic, key in routes:
-            topic.send(message.body, key=key, headers=headers, delay=message.delay)
+            topic.send(message.body, key=key, headers=headers, delay=message.delay, dedup_id=_dedup_id(message))
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""

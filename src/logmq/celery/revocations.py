@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Any
 
 import kombu
-from celery.worker import state
 from kombu.utils import json
 
 import logmq
+from logmq.celery.celery_state import worker_state
 from logmq.celery.messages import Outgoing
 from logmq.celery.namespace import Namespace
 
@@ -44,4 +44,5 @@ def was_revoked(namespace: Namespace, message: kombu.Message) -> bool:
 
 def tell_worker(message: kombu.Message) -> None:
     """Make the worker of this process discard a task, with the usual result, event and signal."""
-    state.revoked.add(message.headers["id"])
+    if (state := worker_state()) is not None:
+        state.revoked.add(message.headers["id"])

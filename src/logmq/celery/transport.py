@@ -5,11 +5,11 @@ from __future__ import annotations
 import socket
 import time
 from contextlib import suppress
+from importlib.util import find_spec
 from typing import Any
 from urllib.parse import quote, unquote
 
 import kombu
-from celery import signals
 from kombu.transport import base
 
 import logmq
@@ -18,6 +18,9 @@ from logmq.celery.channel import Channel
 from logmq.celery.errors import ConnectionFailed, translating_errors
 from logmq.celery.namespace import Namespace, Url
 from logmq.celery.publishing import Publisher
+
+if find_spec("celery") is not None:  # kombu may be used without it
+    import logmq.celery.worker
 
 _CONNECT_TIMEOUT_S = 5.0
 
@@ -104,9 +107,9 @@ class Transport(base.Transport):
             doorbell.close()
 
     def create_channel(self, connection: Transport) -> Channel:
-        """Open a channel."""
-        channel = Channel(self)
-        self.channels.append(channel)
+        """Open a channel on `connection`, which after a failover is no longer the transport that kombu asks."""
+        channel = Channel(connection)
+        connection.channels.append(channel)
         return channel
 
     def close_channel(self, channel: Channel) -> None:
@@ -159,14 +162,3 @@ def _url_of(connection: kombu.Connection) -> Url:
         connection.hostname, connection.password = str(url._replace(password="")), unquote(url.password)
     user = url.user or quote(connection.userid or "", safe="")
     return url._replace(user=user, password=quote(connection.password or "", safe="") if user else "")
-
-
-def _enable_mingle_and_gossip(**_: Any) -> None:
-    """Celery lets workers talk to each other only over the transports that it lists."""
-    from celery.worker.consumer import Gossip, Mingle  # noqa: PLC0415 - only workers need it
-
-    Mingle.compatible_transports.add(Transport.driver_type)
-    Gossip.compatible_transports.add(Transport.driver_type)
-
-
-signals.worker_init.connect(_enable_mingle_and_gossip)

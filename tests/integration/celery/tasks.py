@@ -12,9 +12,12 @@ import time
 from pathlib import Path
 
 from celery import Celery, shared_task
+from celery.canvas import Signature
 from celery.exceptions import Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
+
+from logmq.celery.chords import Chord
 
 SETTINGS_VARIABLE = "CELERY_TEST_SETTINGS"
 ODD_QUEUE = "e-mail / prio:höch {1}"
@@ -104,6 +107,26 @@ def crash(path):
         note(path, "crashed")
         os.kill(os.getpid(), signal.SIGKILL)
     return "survived"
+
+
+@shared_task(name="die_in_chord", bind=True)
+def die_in_chord(self, path, step, whole_worker=False):
+    """The first time, kills its process after storing its result, just before a step of finishing its chord."""
+
+    def die(*_, **__):
+        os.kill(0 if whole_worker else os.getpid(), signal.SIGKILL)
+
+    if not Path(path).exists():
+        note(path, step)
+        owner = {"finish_part": Chord, "delay": Signature, "close": Chord}[step]
+        setattr(owner, step, die)
+    return 1
+
+
+@shared_task(name="hold_pid")
+def hold_pid(path):
+    note(path, os.getpid())
+    signal.pause()
 
 
 @shared_task(name="grow", bind=True)

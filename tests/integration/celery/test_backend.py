@@ -4,27 +4,33 @@ from __future__ import annotations
 
 import pickle
 import random
+import re
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import time_machine
-from celery import chord, states
+from celery import chord, group, states
+from celery.app.task import Context
 from celery.exceptions import TimeoutError
 from kombu.exceptions import OperationalError
-from tests.integration.celery.project import Project
+from tests.integration.celery.project import ROOT, WAIT_S, Project
 
 import logmq
+from logmq.celery import chords
 from logmq.celery.chords import Chord
+from logmq.celery.waiting import ResultWatcher
 
 
 def test_a_result_is_stored_looked_up_and_forgotten(url: str) -> None:
-    """An unknown task is pending, a success is never overwritten by a failure, and any id works."""
+    """An unknown task is pending, a success is never overwritten, and any id works."""
     with Project(url) as project:
         backend, id = project.app.backend, "odd id/with?ü"
         assert project.app.AsyncResult(id).state == states.PENDING
         backend.store_result(id, {"total": 3}, states.SUCCESS)
         backend.store_result(id, KeyError("late"), states.FAILURE)
+        backend.store_result(id, {"total": 4}, states.SUCCESS)
         assert project.app.AsyncResult(id).get(timeout=0) == {"total": 3}
         project.app.AsyncResult(id).forget()
         assert project.app.AsyncResult(id).state == states.PENDING
@@ -59,6 +65,32 @@ def test_waiting_does_not_poll(url: str) -> None:
         assert seen == ["STARTED", "HALFWAY", "SUCCESS"]
         with pytest.raises(TimeoutError):
             project.app.AsyncResult("never").get(timeout=0.05, interval=3600)
+
+
+def test_clock_skew_brings_no_old_result_back(url: str, namespace: str, log: logmq.Client) -> None:
+    """An old failure, from a worker whose clock is ahead, reaches a caller that has seen the task start again."""
+    with Project(url) as project:
+        backend, seen = project.app.backend, []
+        backend.store_result("task", KeyError("old"), states.FAILURE)
+        old = log.topic(f"{namespace}.results").get(backend.get_key_for_task("task"))
+        old.timestamp_ms += 600_000
+        backend.store_result("task", None, states.STARTED)
+
+        def advance(meta: dict) -> None:
+            seen.append(meta["status"])
+            if meta["status"] == states.STARTED:
+                backend._namespace.shared(ResultWatcher).on_records([old])  # as when its thread lags behind
+                backend.store_result("task", 7, states.SUCCESS)
+
+        assert project.app.AsyncResult("task").get(WAIT_S, on_message=advance) == 7
+        assert seen == ["STARTED", "SUCCESS"]
+
+
+def test_results_can_be_compressed(url: str) -> None:
+    """The limit applies to the compressed size, and a reader does not need the setting."""
+    with Project(url, result_compression="gzip") as writer, Project(url) as reader:
+        writer.app.backend.store_result("task", "x" * 2_000_000, states.SUCCESS)
+        assert reader.app.AsyncResult("task").get(timeout=0) == "x" * 2_000_000
 
 
 def test_a_result_that_is_too_large_is_refused(url: str) -> None:
@@ -102,19 +134,56 @@ def test_exactly_one_part_completes_a_chord(new_chord) -> None:
         new_chord(key).set_size(20)
     with ThreadPoolExecutor(8) as pool:
         found = pool.map(lambda part: new_chord(part[0]).finish_part(str(part[1]), part[1], b"%5000d" % part[1]), parts)
-        completed = [(key, results) for (key, _), results in zip(parts, found, strict=True) if results is not None]
+        completed = [(key, one.results) for (key, _), one in zip(parts, found, strict=True) if one is not None]
     expected = [b"%5000d" % index for index in range(20)]
     assert sorted(completed) == [(b"a", expected), (b"b", expected), (b"c", expected)]
 
 
-def test_a_part_that_runs_twice_counts_once(new_chord) -> None:
+def test_a_part_that_runs_twice_counts_once(new_chord, monkeypatch: pytest.MonkeyPatch) -> None:
     """It neither completes the chord early nor again, unless its worker died before it had sent the callback."""
+    monkeypatch.setattr(chords, "_TAKEOVER_S", 0)
     progress = new_chord(b"a")
     assert progress.finish_part("x", 0, b"x") is None
     progress.set_size(2)
     assert progress.finish_part("x", 0, b"x") is None
     progress.add_part()
     assert progress.finish_part("added", None, b"added") is None
-    assert progress.finish_part("y", 1, b"y") == progress.finish_part("y", 1, b"y") == [b"x", b"y", b"added"]
+    completion = progress.finish_part("y", 1, b"y")
+    assert completion.results == [b"x", b"y", b"added"]
+    assert progress.finish_part("y", 1, b"another") == completion
     progress.close()
     assert progress.finish_part("y", 1, b"y") is None
+
+
+def only_part(project: Project, body) -> Context:
+    """The request of the only part of a new chord."""
+    body.freeze()
+    project.app.backend.set_chord_size("chord", 1)
+    return Context(id="part", group="chord", group_index=0, chord=body)
+
+
+@pytest.mark.parametrize("takeover_s", [0, WAIT_S], ids=["the first is slow", "the first is in time"])
+def test_a_chord_body_is_queued_once(url: str, monkeypatch: pytest.MonkeyPatch, takeover_s: int) -> None:
+    """The last part finishes on four workers at once. The body is a group, and both of its tasks are queued."""
+    monkeypatch.setattr(chords, "_TAKEOVER_S", takeover_s)
+    with Project(url) as project, ThreadPoolExecutor(4) as pool:
+        total, start = project.task("total"), threading.Barrier(4)
+        request = only_part(project, group(total.s(), total.s()))
+
+        def finish(_: int) -> None:
+            start.wait()
+            project.app.backend.mark_as_done("part", 1, request)
+
+        list(pool.map(finish, range(4)))
+        assert project.app.control.purge() == 2
+
+
+def test_large_results_pass_through_a_chord(url: str, namespace: str, log: logmq.Client) -> None:
+    """It is enough to raise the limits of the topics that the manual names."""
+    with Project(url) as project:
+        project.app.backend.mark_as_done("small", 1, only_part(project, project.task("echo").s()))
+        manual = (ROOT / "docs/celery.md").read_text()
+        for topic in re.findall(r"logmq topic alter celery\.(\S+) --set max.message.bytes=16MiB", manual):
+            log.alter_topic(f"{namespace}.{topic}", settings={"max.message.bytes": "16MiB"})
+        project.app.backend.mark_as_done("part", "x" * 2_000_000, only_part(project, project.task("echo").s()))
+        assert project.app.control.purge() == 2

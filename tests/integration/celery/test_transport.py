@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import UTC, datetime
 
 import pytest
 from kombu import Connection, Exchange, Queue
 from kombu.exceptions import ChannelError, OperationalError
+from tests.integration.broker import run
 from tests.integration.celery.project import Project, eventually
 from tests.ports import refusing_address
 
@@ -118,6 +120,29 @@ def test_an_unreachable_broker_is_an_operational_error() -> None:
     project = Project(f"logmq://{address}", broker_connection_timeout=0.1)
     with project, pytest.raises(OperationalError, match=address):
         project.task("add").delay(1, 2)
+
+
+def test_a_channel_follows_a_failover(url: str) -> None:
+    """kombu asks the transport of the first URL for the channel, and connects to the second while doing so."""
+    with Connection(
+        f"logmq://{refusing_address()};{url}", connect_timeout=0.2, transport_options={"timeout": 5}
+    ) as one:
+        assert Queue("work")(one.channel()).queue_declare().message_count == 0
+
+
+WITHOUT_CELERY = """
+import sys
+sys.modules["celery"] = None
+import kombu, logmq.celery
+with kombu.Connection(sys.argv[1]) as connection, connection.SimpleQueue("work") as queue:
+    queue.put("hello")
+    print(queue.get(timeout=30).payload)
+"""
+
+
+def test_kombu_works_without_celery(url: str) -> None:
+    """It can send and consume, although Celery cannot be imported."""
+    assert run([sys.executable, "-c", WITHOUT_CELERY, url]) == (0, "hello\n")
 
 
 def test_the_password_is_never_shown() -> None:

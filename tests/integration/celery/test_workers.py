@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import httpx
 import pytest
 from celery import chain, chord, group
-from celery.exceptions import ChordError, TaskRevokedError
+from celery.exceptions import ChordError, TaskRevokedError, WorkerLostError
 from celery.utils.nodenames import worker_direct
 from kombu.exceptions import OperationalError
 from tests.certificates import Authority
@@ -115,6 +117,51 @@ def test_an_outage_that_outlasts_all_timeouts(tmp_path: Path) -> None:
         with BrokerProcess(tmp_path / "data", f"--port={port}"):
             assert result.get(WAIT_S) in (False, True)
             assert project.app.control.ping(limit=1, timeout=WAIT_S)
+
+
+@long
+def test_a_process_that_dies_during_an_outage_fails_its_task(tmp_path: Path) -> None:
+    """The worker stores the failure when the broker is back, however long that takes."""
+    (port,) = free_ports(1)
+    with Project(f"logmq://127.0.0.1:{port}", result_backend_transport_options={"timeout": 0.5}) as project:
+        with BrokerProcess(tmp_path / "data", f"--port={port}") as broker:
+            result = project.task("hold_pid").delay(str(tmp_path / "pid"))
+            worker = project.worker(pool="prefork")
+            eventually(lambda: lines(tmp_path / "pid"))
+            broker.kill()
+        project.app.conf.update(result_backend_transport_options={})
+        os.kill(int(lines(tmp_path / "pid")[0]), signal.SIGKILL)
+        worker.output.wait_for("exited with 'signal 9")
+        time.sleep(15)  # Celery may take ten seconds to give the task up, and its attempts then have to time out
+        with BrokerProcess(tmp_path / "data", f"--port={port}"), pytest.raises(WorkerLostError):
+            project.app.AsyncResult(result.id, backend=project.app._get_backend()).get(WAIT_S)
+
+
+@long
+@pytest.mark.parametrize("acks_late", [False, True])
+def test_a_chord_survives_the_death_of_its_last_part(url: str, tmp_path: Path, acks_late: bool) -> None:
+    """The body runs once, at whichever step after storing its result the part's process is killed."""
+    settings = {"task_acks_late": acks_late, "task_reject_on_worker_lost": True, "worker_lost_wait": 0.1}
+    with Project(url, **settings) as project:
+        worker = project.worker(pool="prefork")
+        for step in ("finish_part", "delay", "close"):
+            part = project.task("die_in_chord").s(str(tmp_path / step), step)
+            assert chord([part], project.task("total").s(str(tmp_path / "bodies")))().get(WAIT_S) == 1
+        worker.output.wait_for_count("succeeded before the worker was lost", 3)
+        project.task("add").delay(1, 1).get(WAIT_S)
+        worker.stop()
+        assert len(lines(tmp_path / "bodies")) == 3
+
+
+@long
+def test_a_chord_survives_the_skipping_of_a_redelivered_part(url: str, tmp_path: Path) -> None:
+    """Celery can be told not to run a task again that has stored its success, although it has not been counted."""
+    with Project(url, worker_deduplicate_successful_tasks=True, **LATE) as project:
+        part = project.task("die_in_chord").s(str(tmp_path / "died"), "finish_part", whole_worker=True)
+        result = chord([part], project.task("total").s())()
+        project.worker("first").process.wait(WAIT_S)
+        project.worker("second")
+        assert result.get(WAIT_S) == 1
 
 
 @long

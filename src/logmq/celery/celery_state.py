@@ -1,0 +1,29 @@
+"""What Celery is doing in this process. Nothing here imports Celery, because kombu may be used without it."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+
+def worker_state() -> Any:
+    """The module `celery.worker.state`, or None if this process has no worker."""
+    return sys.modules.get("celery.worker.state")
+
+
+def is_in_task() -> bool:
+    """Whether a worker is running a task on this thread."""
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    return bool(task and not (task.request.called_directly or task.request.is_eager))
+
+
+def is_terminating() -> bool:
+    """Whether the worker has begun a cold shutdown. Celery sets the flag to True or to an exit code, which may be 0."""
+    flag = getattr(worker_state(), "should_terminate", None)
+    return flag is not None and flag is not False
+
+
+def waiting_task_count() -> int:
+    """The tasks that the worker has received and not yet started."""
+    state = worker_state()
+    return 0 if state is None else len(state.reserved_requests) - len(state.active_requests)

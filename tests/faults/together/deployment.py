@@ -168,15 +168,22 @@ class Deployment:
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Make an HTTP request as a superuser, again if it has to be retried. Returns the JSON of the response."""
+        is_repeat = False
 
         def attempt() -> httpx.Response | None:
-            port = next(node.port for node in self.nodes if node.process is not None)
+            nonlocal is_repeat
+            port = next((node.port for node in self.nodes if node.process is not None), None)
+            assert port is not None, f"{method} {path}: no broker is running"
             with suppress(httpx.TransportError):
                 response = self._http.request(method, f"http://127.0.0.1:{port}{path}", json=body)
-                return None if response.status_code in RETRY_STATUSES else response
+                if response.status_code not in RETRY_STATUSES:
+                    return response
+            is_repeat = True
             return None
 
         response = self.until(attempt, f"{method} {path}")
+        if is_repeat and not response.is_success and response.json()["code"].endswith("_EXISTS"):
+            return None  # an earlier attempt has created it
         assert response.is_success, f"{method} {path}: {response.text}"
         return response.json() if response.content else None
 

@@ -13,7 +13,7 @@
     │   ├── InvalidTokenName, UnknownToken, TokenExists, TooManyTokens
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
-    │   ├── UnknownJob, LockLost, JobFinished, WrongJobState
+    │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState
     │   └── OffsetOutOfRange
     ├── RetriableError          nothing was stored: the same request may work later
     │   ├── NotLeader           ask the leader
@@ -441,6 +441,13 @@ class JobFinished(RequestError):
 
     def __init__(self, job: str) -> None:
         super().__init__(f"{job} is already finished")
+
+
+class JobFinishedElsewhere(JobFinished):
+    """The job is finished, but not by this attempt, which had failed before."""
+
+    def __init__(self, job: str) -> None:
+        RequestError.__init__(self, f"{job} is already finished, but this attempt had failed or lost its lock before")
 
 
 class WrongJobState(RequestError):

@@ -88,6 +88,12 @@ JOBS_TAKEN_MAX = 10_000
 JOBS_TAKEN_SIZE = 8 * MIB
 """Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""
 
+JOBS_ACKNOWLEDGED_MAX = 10 * JOBS_TAKEN_MAX
+"""Jobs in the acknowledgements of one request. Without a limit, one range of a Kafka client could name billions."""
+
+UNANSWERED_TAKES_MAX = 64
+"""Requests for jobs that a worker can name as unanswered. The jobs of any others return when their locks expire."""
+
 JOBS_RUNNING_MAX = 1_000_000
 """The highest limit that a group can set on its running jobs. Each takes about 200 bytes."""
 
@@ -110,6 +116,18 @@ JOB_DEDUP_ID_SIZE_MAX = 256
 
 JOB_REASON_SIZE_MAX = 2_000
 """Characters of the reason for a failure. A longer one is shortened, since refusing it would keep the job running."""
+
+JOB_REASONS_SIZE = 4 * MIB
+JOB_REASON_SIZE_MIN = 100
+"""Bytes that the failed jobs of a queue share for their reasons until they are dead letters, and bytes that each can
+always use. One request can give the same long reason for 100,000 jobs."""
+
+JOBS_FAILED_MAX = 100_000
+"""Failed jobs of a partition that wait to become dead letters, at 300 bytes each. Beyond that, none is handed out."""
+
+JOB_ENDINGS_KEPT_MAX = JOBS_TAKEN_MAX
+JOB_ENDINGS_KEPT_MS = 10 * 60_000
+"""Failed attempts that a queue remembers, at 250 bytes each, in order to answer a repeated acknowledgement."""
 
 JOB_ERRORS_KEPT_MAX = 1_000
 """Jobs of a queue for which lists show why the last attempt failed. Dead letters always have their reason."""

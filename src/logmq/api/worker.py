@@ -13,6 +13,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from math import ceil
+from secrets import randbits
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -23,7 +24,9 @@ from logmq.api.kafka.retry import Retry, is_in_doubt, is_transient
 from logmq.api.tasks import Changes, Tasks
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, records_of
 from logmq.client.errors import TimedOut, refusal_of
-from logmq.errors import JobFinished, LockLost, LogMQError, UnknownTopic
+from logmq.errors import JobFinished, LogMQError, UnknownTopic
+from logmq.limits import UNANSWERED_TAKES_MAX
+from logmq.peers.failures import EncodedError
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.records import batches
 from logmq.records.records import BatchRecord
@@ -116,6 +119,8 @@ class JobWorker:
         self._has_connected = self._is_interrupted = self._is_prefetching = False
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
+        self._unanswered: list[int] = []
+        """The ids of requests that may have locked jobs, but whose answers did not arrive."""
         self._pending: list[Hold] = []
         self._sending: asyncio.Task[None] | None = None
         self._acknowledging = cluster.retry(f"acknowledge jobs of group {plan.group}")
@@ -187,7 +192,21 @@ class JobWorker:
         return []
 
     def _request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
-        return TakeRequest(dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms)
+        wanted = dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms
+        return TakeRequest(*wanted, id=randbits(63), unanswered=self._unanswered[:])
+
+    async def _ask(self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None) -> JobsResponse:
+        """Make one attempt. If its answer is lost, the next take has the broker return the jobs that were in it."""
+        take = request.take
+        try:
+            response = await self._links.ask(request, timeout_s, stop)
+        except BaseException as error:
+            if take is not None and _may_have_arrived(error) and len(self._unanswered) < UNANSWERED_TAKES_MAX:
+                self._unanswered.append(take.id)
+            raise
+        if take is not None and take.unanswered:
+            self._unanswered = [id for id in self._unanswered if id not in take.unanswered]
+        return response
 
     async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Taken]:
         for topic in request.topics:
@@ -196,7 +215,7 @@ class JobWorker:
                 self._known_topics.add(topic)
         self._has_connected = True
         try:
-            response = await self._links.ask(JobsRequest(self.plan.group, [], request), timeout_s, stop)
+            response = await self._ask(JobsRequest(self.plan.group, [], request), timeout_s, stop)
         except UnknownTopic:
             self._known_topics.clear()
             if self._loss_count == self._links.loss_count:
@@ -301,17 +320,17 @@ class JobWorker:
         self._is_prefetching &= self._acknowledging.error is None
         take = self._request(plan.topics, plan.prefetch, 0) if self._is_prefetching else None
         try:
-            response = await self._links.ask(JobsRequest(plan.group, acks, take), self._acknowledging.attempt_s)
+            response = await self._ask(JobsRequest(plan.group, acks, take), self._acknowledging.attempt_s, None)
         except BaseException as error:
             for hold in batch:
-                hold.is_in_doubt |= is_in_doubt(error) or not isinstance(error, LogMQError)
+                hold.is_in_doubt |= _may_have_arrived(error)
             raise
         finally:
             self._is_prefetching = False
         self.stock.extend(self._hold(response.taken))
         if self.is_stopped:
             self._return_stock()
-        return [None if one is None else refusal_of(one.kinds, one.sentence) for one in response.refusals]
+        return list(map(_error_of, batch, response.refusals))
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -379,6 +398,11 @@ def _result_or_nothing(poll: asyncio.Task[list[Hold]]) -> list[Hold]:
     return [] if poll.cancelled() or poll.exception() is not None else poll.result()
 
 
+def _may_have_arrived(error: BaseException) -> bool:
+    """Whether the broker may have carried out a request that failed or was cancelled like this."""
+    return is_in_doubt(error) or not isinstance(error, LogMQError)
+
+
 def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
     """Note a failed attempt, and return the time until the next. Raises: `error` if it is final, TimedOut."""
     if not is_transient(error):
@@ -391,12 +415,17 @@ def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
     return pause_s
 
 
+def _error_of(hold: Hold, refusal: EncodedError | None) -> LogMQError | None:
+    """The error for the broker's answer. It refuses a repeated DONE if the first one arrived, which is a success."""
+    is_repeated_done = hold.is_in_doubt and hold.ack is not None and hold.ack.outcome is Outcome.DONE
+    if refusal is None or (is_repeated_done and refusal.kinds[0] == JobFinished.__name__):
+        return None
+    return refusal_of(refusal.kinds, refusal.sentence)
+
+
 def _answer(hold: Hold, error: LogMQError | None) -> None:
-    """Note the broker's answer. A repeated acknowledgement is refused if the first one arrived, which is a success."""
+    """Note the broker's answer."""
     assert hold.ack is not None
-    is_done = hold.ack.outcome is Outcome.DONE
-    if hold.is_in_doubt and isinstance(error, JobFinished if is_done else (JobFinished, LockLost)):
-        error = None
     hold.error, hold.is_answered = error, True
     if error is not None and not hold.is_awaited and hold.ack.outcome is not Outcome.RETURN:
         _log.warning("cannot acknowledge %s: %s", hold, error)

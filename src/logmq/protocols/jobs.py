@@ -14,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.jobs import Ack, Outcome, Receipt, Taken, TakeRequest
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
@@ -55,6 +57,8 @@ async def take_for(broker: BrokerCore, session: Session, group: str, request: Ta
 
     Raises: NotAuthorized, and as `Queues.take`.
     """
+    if session.rates.produce is not None:
+        request = replace(request, user=str(session.principal))
     taken = await broker.queues.take(group, request)
     try:
         require_work(session.access, group, request.topics)

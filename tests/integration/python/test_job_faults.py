@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from tests.certificates import Authority
 from tests.integration.python.logs import opened, until
@@ -21,8 +22,10 @@ from tests.integration.python.test_jobs import counts, filled
 
 import logmq
 from logmq.api.kafka.job_links import JobLinks
+from logmq.broker.queues.jobs import TakeRequest
 from logmq.client import Client as TextClient
 from logmq.client.errors import ConnectionLost
+from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.security.acl import parse_rule
 from logmq.testing import Broker
 
@@ -153,6 +156,41 @@ def test_an_acknowledgement_whose_answer_is_lost_succeeds(
     monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
     getattr(job, outcome)()
     assert counts(queue) == (0, 0, 0, int(outcome == "reject"))
+
+
+@pytest.mark.parametrize("outcome", ["done", "retry", "reject"])
+@pytest.mark.parametrize("is_finished_by_another", [False, True])
+def test_an_acknowledgement_that_is_lost_and_then_too_late_raises(
+    broker: Broker, name: str, outcome: str, is_finished_by_another: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    topic, _ = filled(broker, name, b"a", backoff=0)
+    job = next(topic.jobs(name))
+    broker.expire_locks()
+    if is_finished_by_another:
+        next(topic.jobs(name)).done()
+
+    async def lose_the_request(*arguments: Any) -> None:
+        monkeypatch.undo()
+        raise ConnectionLost("the request is lost")
+
+    monkeypatch.setattr(JobLinks, "ask", lose_the_request)
+    with pytest.raises(logmq.JobFinished if is_finished_by_another else logmq.LockLost):
+        getattr(job, outcome)()
+
+
+def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(
+    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    topic, _ = filled(broker, name, b"a", lock_time=3600)
+    ask = JobLinks.ask
+
+    async def lose_the_answer(*arguments: Any) -> None:
+        monkeypatch.undo()
+        assert (await ask(*arguments)).taken
+        raise ConnectionLost("the answer is lost")
+
+    monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
+    assert [job.attempt for job in topic.jobs(name, timeout=0)] == [1]
 
 
 def test_workers_carry_on_after_a_restart(log: Any, broker: Broker, name: str) -> None:
@@ -312,3 +350,20 @@ def test_a_malformed_request_ends_its_connection(broker: Broker, key: int, body:
         answers = connection.makefile("rb").read()
     assert len(answers) == 4 + int.from_bytes(answers[:4])
     assert [one for one in caplog.records if one.levelname == "ERROR"] == []
+
+
+@pytest.mark.parametrize(
+    ("key", "ack_count", "topic_count", "reason"),
+    [(10_000, 1, 1, "0 acknowledgements"), (10_001, 400_000, 1, "not 400000"), (10_000, 0, 300_000, "topics")],
+)
+def test_an_oversized_request_is_refused_at_once(
+    broker: Broker, key: int, ack_count: int, topic_count: int, reason: str
+) -> None:
+    take = TakeRequest(dict.fromkeys(map(str, range(topic_count))), "w", wait_ms=600_000)
+    body = msgspec.msgpack.encode(JobsRequest("g", [["t", 0, [], 1]] * ack_count, take))
+    with socket.create_connection(("127.0.0.1", broker.port)) as connection, connection.makefile("rb") as answers:
+        connection.sendall(struct.pack(">ihhih", 10, 18, 0, 0, 0))
+        answers.read(int.from_bytes(answers.read(4)))
+        connection.sendall(struct.pack(">ihhih", 10 + len(body), key, 0, 1, 0) + body)
+        response = msgspec.msgpack.decode(answers.read(int.from_bytes(answers.read(4)))[4:], type=JobsResponse)
+    assert reason in response.error.sentence

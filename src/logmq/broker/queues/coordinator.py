@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -41,6 +42,7 @@ from logmq.turns import in_turns, uninterrupted
 
 _LETTERS_INTERVAL_S = 10.0
 """How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
+_SERVED_TURN = attrgetter("queue.served_turn")
 
 
 class QueueCoordinator:
@@ -56,6 +58,8 @@ class QueueCoordinator:
         """By group and topic."""
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
+        self._deleting: Collection[ServedQueue] = ()
+        """Workers that ask for one of these wait until it is gone."""
         self._turn = 0
 
     def __iter__(self) -> Iterator[ServedQueue]:
@@ -145,7 +149,7 @@ class QueueCoordinator:
         Durability: when it returns. Raises: UnknownTopic, GroupInUse, TooManyQueues, DiskFull, Unavailable.
         """
         served = self._queues.get((group, topic))
-        if served is not None and not self._is_stale(served):
+        if served is not None and served not in self._deleting and not self._is_stale(served):
             registration = self._registry.of_group(group).get(topic)
             if registration is not None and (is_kafka or not registration.kafka_only):
                 return served
@@ -238,11 +242,15 @@ class QueueCoordinator:
                 chosen = [self.find(group, topic)]
             for served in chosen:
                 self._check_idle(served)
-            for served in chosen:
-                await self._unregister(served)
-                served.close(UnknownQueue(group, served.queue.state.topic))
-                self.log.change(Deleted(served.queue.state.number))
-                await self.log.flush()
+            self._deleting = set(chosen)
+            try:
+                for served in chosen:
+                    await self._unregister(served)
+                    served.close(UnknownQueue(group, served.queue.state.topic))
+                    self.log.change(Deleted(served.queue.state.number))
+                    await self.log.flush()
+            finally:
+                self._deleting = ()
 
     async def _unregister(self, served: ServedQueue) -> None:
         state = served.queue.state
@@ -254,7 +262,7 @@ class QueueCoordinator:
         queue = served.queue
         queue.advance()
         if not self._is_stale(served) and (
-            queue.waiters or any(one.running for one in queue.state.partitions.values())
+            queue.take_count or any(one.running for one in queue.state.partitions.values())
         ):
             raise GroupHasMembers(queue.state.group)
 
@@ -311,6 +319,7 @@ class QueueCoordinator:
                 await self._forget_if_stale(*key)
                 served = self.find(*key)
                 served.queue.advance()
+                served.queue.forget_old_endings()
                 served.intake.tidy()
                 if await served.damage.recheck():
                     served.intake.restart()
@@ -376,9 +385,16 @@ class QueueCoordinator:
         """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + request.wait_ms / 1000
+        for served in self.of_group(group) if request.unanswered else ():
+            if served.queue.state.topic in request.topics:
+                served.queue.return_unanswered(request.unanswered)
         while True:
-            queues = [await self.open(group, topic, is_kafka=request.is_kafka) for topic in request.topics]
+            queues: list[ServedQueue] = []
             try:
+                for topic in request.topics:
+                    served = await self.open(group, topic, is_kafka=request.is_kafka)
+                    served.queue.take_count += 1
+                    queues.append(served)
                 taken = await self._take_ready(queues, request)
                 if taken or loop.time() >= deadline or not await self._wait(queues, request, deadline):
                     return taken
@@ -386,16 +402,22 @@ class QueueCoordinator:
                 for served in queues:
                     served.queue.wake()  # it may have been woken for a job that it will not take
                 raise
+            finally:
+                for served in queues:
+                    served.queue.take_count -= 1
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
+        """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
         handout, needs_commit = Handout(request), not self._broker.alone
-        self._turn += 1
         try:
-            for number in range(len(queues)):
-                if not handout.is_full:
-                    served = queues[(self._turn + number) % len(queues)]
-                    await served.take(handout)
-                    needs_commit |= served.queue.settings.is_ordered
+            for served in sorted(queues, key=_SERVED_TURN):
+                if handout.is_full:
+                    break
+                count = len(handout.taken)
+                await served.take(handout)
+                needs_commit |= served.queue.settings.is_ordered
+                if len(handout.taken) > count:
+                    served.queue.served_turn = self._turn = self._turn + 1
             if handout.failure is not None and not handout.taken:
                 raise handout.failure
             # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the

@@ -252,6 +252,7 @@ class DeadLetters:
         attempts = [failed[offset].attempts for offset in move.offsets]
         jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
         self._queue.log.change(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
+        self._queue.wake()  # it hands out nothing while too many jobs have failed
 
     # -- reading -----------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,16 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from logmq.errors import InvalidJobId, InvalidJobRequest
-from logmq.limits import DECOMPRESSED_SIZE_MAX, JOBS_TAKEN_SIZE, WORKER_NAME_SIZE_MAX
+from logmq.limits import (
+    DECOMPRESSED_SIZE_MAX,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOBS_TAKEN_MAX,
+    JOBS_TAKEN_SIZE,
+    QUEUE_COUNT_MAX,
+    UNANSWERED_TAKES_MAX,
+    WORKER_NAME_SIZE_MAX,
+)
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
 
@@ -80,12 +89,40 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     """If the request stands for several workers that take one job each: their names, in the order of the jobs."""
     wants_values: bool = False
     """Whether the caller uses only `Taken.values`, which saves encoding the messages of a plain topic."""
+    id: int = 0
+    """A random number, if the worker may have to name this request in `unanswered`."""
+    unanswered: list[int] = []
+    """The ids of earlier requests whose answers never reached the worker. Their jobs are returned first."""
+    user: str = ""
+    """The principal whose produce quota pays for the dead letters of these jobs; empty if it has no quota."""
 
 
 def check_worker(name: str) -> None:
     """Check the name of a worker. Raises: InvalidJobRequest."""
     if not 0 < len(name) <= WORKER_NAME_SIZE_MAX or not name.isprintable():
         raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+
+
+def check_range(what: str, value: int, minimum: int, maximum: int) -> None:
+    """Check a number in a request. Raises: InvalidJobRequest."""
+    if not minimum <= value <= maximum:
+        raise InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
+
+
+def check_take(request: TakeRequest) -> TakeRequest:
+    """Return a request that is within the limits. Raises: InvalidJobRequest."""
+    check_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
+    check_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
+    check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
+    if request.lock_ms is not None:
+        check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    check_range("the number of unanswered requests", len(request.unanswered), 0, UNANSWERED_TAKES_MAX)
+    check_range("the number of topics", len(request.topics), 0, QUEUE_COUNT_MAX)
+    for worker in (request.worker, *request.workers):
+        check_worker(worker)
+    if not request.topics:
+        raise InvalidJobRequest("the request names no topic to take jobs from")
+    return request
 
 
 class Taken(Struct, frozen=True, array_like=True):

@@ -21,12 +21,39 @@ from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.reading import JobReader
-from logmq.broker.queues.state import Failed, Failure, Finished, Lock, Locked, PartitionState, QueueState, Requeued
+from logmq.broker.queues.state import (
+    Ending,
+    Failed,
+    Failure,
+    Finished,
+    Lock,
+    Locked,
+    PartitionState,
+    QueueState,
+    Requeued,
+    Scanned,
+)
 from logmq.broker.queues.state_log import StateLog
 from logmq.clock import Clock
 from logmq.config.groups import QueueSettings
-from logmq.errors import InvalidJobRequest, JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
-from logmq.limits import JOB_ERRORS_KEPT_MAX
+from logmq.errors import (
+    InvalidJobRequest,
+    JobFinished,
+    JobFinishedElsewhere,
+    LockLost,
+    LogMQError,
+    UnknownJob,
+    UnknownTopic,
+)
+from logmq.limits import (
+    JOB_ENDINGS_KEPT_MAX,
+    JOB_ENDINGS_KEPT_MS,
+    JOB_ERRORS_KEPT_MAX,
+    JOB_REASON_SIZE_MAX,
+    JOB_REASON_SIZE_MIN,
+    JOB_REASONS_SIZE,
+    JOBS_FAILED_MAX,
+)
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 
@@ -59,6 +86,14 @@ def unknown_attempt(topic: str, id: JobId) -> LockLost:
     return LockLost(f"job {id} of topic {topic}", consequence)
 
 
+def shortened(reason: str, job_count: int) -> str:
+    """A reason as it is stored while so many jobs have one."""
+    if len(reason) > JOB_REASON_SIZE_MAX:
+        reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
+    data, size_max = reason.encode(errors="replace"), max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
+    return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
+
+
 class QueueContext(Struct, frozen=True):
     """What the queues of a broker share."""
 
@@ -86,6 +121,12 @@ class Queue:
         """By partition. None unless the group runs keys in order and the keys have been read."""
         self.waiters: dict[asyncio.Future[bool], TakeRequest] = {}
         """The long polls, oldest first."""
+        self.take_count = 0
+        """The requests for jobs that are in progress, whether or not they wait."""
+        self.served_turn = 0
+        """When it last handed out jobs, by its coordinator's count."""
+        self.payers: dict[JobId, str] = {}
+        """For failed jobs, the users whose quotas pay for their dead letters."""
         self.on_failed: Callable[[], None] = lambda: None
         """Called when there are new jobs for the dead-letter topic."""
         self.awaits_topic = False
@@ -189,6 +230,7 @@ class Queue:
                 self.counters.expired += len(offsets)
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
                 self._retry(lock, offsets, reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
+                self._note_ending(lock, offsets, None)
         self.wake()
 
     # -- handing out jobs --------------------------------------------------------------------------------------------
@@ -208,15 +250,20 @@ class Queue:
         return self.settings.running_max - sum([len(jobs.running) for jobs in self.state.partitions.values()])
 
     def _available(self, partitions: Collection[int] | None) -> int:
-        """How many ready jobs the limit on each partition lets run."""
-        locks_max = self.settings.partition_locks_max
+        """How many ready jobs the limits on each partition let run."""
         return sum(
             [
-                max(0, min(jobs.ready.count, locks_max - len(jobs.running)))
+                min(jobs.ready.count, self._capacity_of(jobs))
                 for index, jobs in self.state.partitions.items()
                 if jobs.ready.count and (partitions is None or index in partitions)
             ]
         )
+
+    def _capacity_of(self, jobs: PartitionState) -> int:
+        """How many more jobs may run in a partition."""
+        if len(jobs.failed) >= JOBS_FAILED_MAX:
+            return 0
+        return max(0, self.settings.partition_locks_max - len(jobs.running))
 
     def wake(self) -> None:
         """Wake as many long polls as it takes to hand out the available jobs. Each calls this again when it ends."""
@@ -241,7 +288,7 @@ class Queue:
         """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks."""
         jobs = self.state.partitions[index]
         taken_count = request.count_max - count_max
-        count_max = min(count_max, self.capacity(), self.settings.partition_locks_max - len(jobs.running))
+        count_max = min(count_max, self.capacity(), self._capacity_of(jobs))
         if count_max <= 0:
             return None
         offsets, attempts = jobs.ready.front(count_max)
@@ -257,6 +304,7 @@ class Queue:
         started = dict(zip(offsets, [tried + 1 for tried in attempts], strict=True))
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, started)
+        lock.request_id, lock.user = request.id, request.user
         if request.workers:
             lock.workers = dict(zip(offsets, request.workers[taken_count:], strict=False))
         self.log.change(Locked(self.state.number, lock))
@@ -307,6 +355,8 @@ class Queue:
 
     def acknowledge(self, worker: str, ack: Ack) -> None:
         """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest."""
+        if ack.token and self.state.endings and self._is_repeated(ack):
+            return
         held = self._held(worker, ack)
         if ack.outcome is Outcome.EXTEND and not self.settings.may_renew:
             raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
@@ -318,14 +368,33 @@ class Queue:
                 self.finish(lock.partition, offsets)
             elif ack.outcome is Outcome.RETRY:
                 self._retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
+                self._note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
             elif ack.outcome is Outcome.REJECT:
                 self._count_attempts(lock, len(offsets), now_ms)
                 self._fail(lock, offsets, ack.reason or "rejected by the worker")
+                self._note_ending(lock, offsets, ack.outcome)
             elif ack.outcome is Outcome.EXTEND:
                 self._extend(lock, offsets, ack.duration_ms or lock.duration_ms)
             else:
                 self.give_back(lock, offsets)
         self.wake()
+
+    def _is_repeated(self, ack: Ack) -> bool:
+        """Whether the same RETRY or REJECT has been applied before."""
+        endings = (self.state.endings.get((ack.token, offset)) for offset in ack.offsets)
+        return all(ending is not None and ending.outcome is ack.outcome for ending in endings)
+
+    def _note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
+        if not lock.is_kafka:  # its client has no receipts
+            now_ms, cursor = self._clock.now_ms(), self.state.partitions[lock.partition].cursor
+            endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
+            self.log.change(Scanned(self.state.number, lock.partition, cursor, endings=endings))
+
+    def forget_old_endings(self) -> None:
+        """Forget the failed attempts that no worker will ask about any more."""
+        endings, oldest_ms = self.state.endings, self._clock.now_ms() - JOB_ENDINGS_KEPT_MS
+        while endings and next(iter(endings.values())).time_ms < oldest_ms:
+            endings.popitem(last=False)
 
     def _held(self, worker: str, ack: Ack) -> dict[Lock, list[int]]:
         """The jobs of an acknowledgement by their locks. Raises: as `acknowledge`."""
@@ -361,7 +430,7 @@ class Queue:
         if entry is not None and entry[2]:
             return LockLost(job, "the job is waiting for its next attempt")
         if entry is None and jobs.has_read(id.offset):
-            return JobFinished(job)
+            return JobFinishedElsewhere(job) if (token, id.offset) in self.state.endings else JobFinished(job)
         return UnknownJob(f"{job} has not been handed out to a worker of group {self.state.group}")
 
     def release_worker(self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None) -> None:
@@ -371,6 +440,12 @@ class Queue:
             offsets = lock.by_worker().get(worker)
             if offsets and (partitions is None or (topic, lock.partition) in partitions):
                 self.acknowledge(worker, Ack(topic, lock.partition, offsets, outcome, reason=reason))
+
+    def return_unanswered(self, request_ids: Collection[int]) -> None:
+        """Give back the jobs of these requests, whose answers never reached the worker."""
+        for lock in self.state.locks():
+            if lock.request_id and lock.request_id in request_ids:
+                self.give_back(lock, list(lock.attempts))
 
     def finish(self, index: int, offsets: list[int]) -> None:
         """Forget jobs, whatever their state."""
@@ -422,7 +497,10 @@ class Queue:
         if not self.settings.dead_letter_topic:
             self.finish(lock.partition, offsets)
             return
-        now_ms = self._clock.now_ms()
+        now_ms, failed_count = self._clock.now_ms(), sum([len(jobs.failed) for jobs in self.state.partitions.values()])
+        reason = shortened(reason, failed_count + len(offsets))
+        if lock.user:
+            self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
         failures = {offset: Failure(lock.attempts[offset], reason, now_ms) for offset in offsets}
         self.log.change(Failed(self.state.number, lock.partition, failures))
         self._unblock(lock.partition, offsets)

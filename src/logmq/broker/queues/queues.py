@@ -22,9 +22,10 @@ from logmq.broker.queues.jobs import (
     QueueReport,
     Taken,
     TakeRequest,
-    check_worker,
+    check_range,
+    check_take,
 )
-from logmq.broker.queues.queue import TOKEN_MIN, QueueContext, unknown_attempt
+from logmq.broker.queues.queue import TOKEN_MIN, QueueContext, shortened, unknown_attempt
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state_log import StateLog
@@ -38,10 +39,8 @@ from logmq.limits import (
     JOB_DELAY_MAX_MS,
     JOB_LOCK_MAX_MS,
     JOB_LOCK_MIN_MS,
-    JOB_REASON_SIZE_MAX,
+    JOBS_ACKNOWLEDGED_MAX,
     JOBS_LISTED_MAX,
-    JOBS_TAKEN_MAX,
-    JOBS_TAKEN_SIZE,
 )
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.peers.failures import EncodedError, error_of, failure_of
@@ -193,7 +192,7 @@ class Queues:
         Cancel the call if the client goes away: it then holds no jobs.
         Raises: InvalidJobRequest, UnknownPartition, and as `open`.
         """
-        _check_take(request)
+        check_take(request)
         await self._prepare(group, request.topics)
         while request.wait_ms > _WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
@@ -210,12 +209,13 @@ class Queues:
     async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
         """Apply acknowledgements in order, and return the error of each, or None.
 
-        The errors are LockLost, JobFinished, UnknownJob, UnknownQueue, UnknownTopic and InvalidJobRequest. JobFinished
-        is the answer to DONE sent twice, so a client that repeats a request after a failure may take it for success.
+        The errors are LockLost, JobFinished, UnknownJob, UnknownQueue, UnknownTopic and InvalidJobRequest. A client
+        that repeats a request learns the outcome of the first: RETRY and REJECT succeed again, and DONE gets exactly
+        JobFinished if it was applied, but JobFinishedElsewhere or LockLost if it was not.
         A receipt from before a loss of data gets LockLost, even if the group or the topic was lost too.
         Durability: when it returns, as for an append. Raises: InvalidJobRequest, UnknownGroup.
         """
-        checked = list(map(_checked, acks))
+        checked = _checked(acks)
         try:
             await self._check_exists(group)
         except UnknownGroup as error:
@@ -295,7 +295,7 @@ class Queues:
         Of a long backlog, only the ready jobs that the queue has read are listed.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
-        _check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
+        check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
         await self._check_exists(group)
         return await self._jobs(group, topic, state, after, count_max)
 
@@ -422,34 +422,16 @@ class Queues:
 # -- arguments ---------------------------------------------------------------------------------------------------------
 
 
-def _check_range(what: str, value: int, minimum: int, maximum: int) -> None:
-    if not minimum <= value <= maximum:
-        raise InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
-
-
-def _check_take(request: TakeRequest) -> None:
-    _check_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
-    _check_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
-    _check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
-    if request.lock_ms is not None:
-        _check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
-    for worker in (request.worker, *request.workers):
-        check_worker(worker)
-    if not request.topics:
-        raise InvalidJobRequest("the request names no topic to take jobs from")
-
-
-def _checked(ack: Ack) -> Ack:
-    """The acknowledgement, with a long reason shortened. Raises: InvalidJobRequest."""
-    if ack.duration_ms is not None:
-        if ack.outcome is Outcome.EXTEND:
-            _check_range("the lock time in milliseconds", ack.duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
-        else:
-            _check_range("the delay in milliseconds", ack.duration_ms, 0, JOB_DELAY_MAX_MS)
-    if not ack.reason:
-        return ack
-    reason = ack.reason if len(ack.reason) <= JOB_REASON_SIZE_MAX else ack.reason[: JOB_REASON_SIZE_MAX - 3] + "..."
-    return replace(ack, reason=reason.encode(errors="replace").decode())
+def _checked(acks: Sequence[Ack]) -> list[Ack]:
+    """The acknowledgements, with long reasons shortened. Raises: InvalidJobRequest."""
+    check_range("the number of acknowledged jobs", sum([len(ack.offsets) for ack in acks]), 0, JOBS_ACKNOWLEDGED_MAX)
+    for ack in acks:
+        if ack.duration_ms is not None and ack.outcome is Outcome.EXTEND:
+            check_range("the lock time in milliseconds", ack.duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+        elif ack.duration_ms is not None:
+            check_range("the delay in milliseconds", ack.duration_ms, 0, JOB_DELAY_MAX_MS)
+    reasons = {text: shortened(text, len(acks)) for text in {ack.reason for ack in acks} if text}
+    return [replace(ack, reason=reasons[ack.reason]) if ack.reason else ack for ack in acks]
 
 
 def _has_receipt(ack: Ack) -> bool:

@@ -19,7 +19,8 @@ from typing import Any, NamedTuple, TypeAlias
 from msgspec import Struct
 
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
-from logmq.broker.queues.jobs import JobState
+from logmq.broker.queues.jobs import JobState, Outcome
+from logmq.limits import JOB_ENDINGS_KEPT_MAX
 
 _IDS_PER_ROW = 10_000
 _TOKEN_RANGES_MAX = 32
@@ -73,6 +74,16 @@ class Failure(NamedTuple):
     time_ms: int
 
 
+class Ending(NamedTuple):
+    """How an attempt has failed."""
+
+    token: int
+    offset: int
+    outcome: Outcome | None
+    """What the worker said; None if it has lost its lock."""
+    time_ms: int
+
+
 class Lock(Struct, array_like=True, eq=False, gc=False):
     """The hold of a worker, or of several that asked together, on some jobs of one partition."""
 
@@ -88,6 +99,9 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """On the monotonic clock, so it is set again when the queue is loaded."""
     workers: dict[int, str] = {}
     """The worker of each job, if several share the lock."""
+    request_id: int = 0
+    user: str = ""
+    """These two are from the `TakeRequest`."""
 
     def by_worker(self) -> dict[str, list[int]]:
         """The offsets of the jobs that each worker holds."""
@@ -154,6 +168,7 @@ class Scanned(_Change, frozen=True, tag=4):
     anchors: list[Anchor] | None = None
     settings: SettingsCopy | None = None
     """Each of these three replaces what the state has, unless it is None."""
+    endings: list[Ending] = []
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -340,6 +355,8 @@ class QueueState:
         self.settings: SettingsCopy | None = None
         self.tokens = list(created.tokens)
         """The tokens of the locks that it has had lately. Any other receipt may be for a message that was lost."""
+        self.endings: OrderedDict[tuple[int, int], Ending] = OrderedDict()
+        """The attempts that failed last, by token and offset. They tell a repeated acknowledgement from a late one."""
 
     def has_had_token(self, token: int) -> bool:
         """Whether a lock of this queue is known to have had this token."""
@@ -405,6 +422,10 @@ class QueueState:
         for dedup_id, time_ms in change.dedup_ids.items():
             self.dedup_ids[dedup_id] = time_ms
             self.dedup_ids.move_to_end(dedup_id)
+        for ending in change.endings:
+            self.endings[ending.token, ending.offset] = ending
+            if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
+                self.endings.popitem(last=False)
 
     def _forget(self, jobs: PartitionState, offsets: list[int]) -> None:
         jobs.take_out(offsets)
@@ -449,6 +470,7 @@ class QueueState:
         if change.offset < jobs.cursor:
             self.dedup_ids.clear()  # otherwise messages that are read again would be duplicates of themselves
             self.tokens = []
+            self.endings.clear()
         jobs.cursor, self.version = change.offset, change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
@@ -469,4 +491,6 @@ class QueueState:
             yield Scanned(number, 0, self.partitions[0].cursor, dedup_ids=piece_of_ids)
         if self.settings is not None:
             yield Scanned(number, 0, self.partitions[0].cursor, settings=self.settings)
+        if self.endings:
+            yield Scanned(number, 0, self.partitions[0].cursor, endings=list(self.endings.values()))
         yield Moving(number, self.move)

@@ -9,8 +9,9 @@ from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Rig, SingleRig, on_
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.dead_letters import dead_letter_topic
-from logmq.broker.queues.jobs import JobState, Outcome
+from logmq.broker.queues.jobs import Ack, JobState, Outcome
 from logmq.errors import InvalidSetting
+from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
 
 
@@ -159,3 +160,35 @@ def test_every_queue_has_a_dead_letter_topic_of_its_own() -> None:
     """Even if the names are long, or the group's has characters that a topic's cannot have."""
     pairs = [("a/b", "t"), ("a:b", "t"), ("a_b", "t"), ("g" * 249, "t" * 249), ("g" * 248, "t" * 249)]
     assert len({check_topic_name(dead_letter_topic(group, topic, "*")) for group, topic in pairs}) == len(pairs)
+
+
+@pytest.mark.parametrize("jobs_per_ack", [1, 3000])
+@on_one_broker
+async def test_a_long_reason_is_not_multiplied_by_many_jobs(rig: SingleRig, jobs_per_ack: int) -> None:
+    """It is shortened to their share of the limit. A single job keeps all of it."""
+    await rig.create()
+    await rig.send(*[b"a"] * 3001)
+    *many, last = await rig.take(3001)
+    reason, offsets = "\N{FIRE}" * 2000, [job.id.offset for job in many]
+    parts = [offsets[start : start + jobs_per_ack] for start in range(0, 3000, jobs_per_ack)]
+    acks = [Ack(TOPIC, 0, part, Outcome.REJECT, last.token, None, reason) for part in parts]
+    assert not any(await rig.broker.queues.acknowledge(GROUP, "w", acks))
+    await rig.ack(last, outcome=Outcome.REJECT, reason=reason)
+    *shortened, whole = [dict(letter.headers)["__dlq.errors.message"] for letter in await rig.read()]
+    assert JOB_REASONS_SIZE / 2 < sum(map(len, shortened)) <= JOB_REASONS_SIZE
+    assert (shortened[0].decode()[-4:], whole.decode()) == ("\N{FIRE}...", reason)
+
+
+@on_one_broker
+async def test_no_job_is_handed_out_while_too_many_wait_to_become_dead_letters(
+    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logmq.broker.queues.queue.JOBS_FAILED_MAX", 2)
+    await rig.create()
+    await rig.configure(errors_deadletterqueue_topic_name="graves")
+    await rig.send(b"a", b"b", b"c")
+    await rig.ack(*await rig.take(2), outcome=Outcome.REJECT)
+    assert await rig.values() == []
+    waiting = asyncio.ensure_future(rig.values(wait_ms=9000))
+    await rig.create("graves")
+    assert await waiting == [b"c"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
@@ -15,6 +16,7 @@ from logmq.errors import (
     InternalTopic,
     InvalidJobRequest,
     JobFinished,
+    JobFinishedElsewhere,
     LockLost,
     UnknownJob,
     UnknownPartition,
@@ -86,6 +88,56 @@ async def test_wrong_acknowledgements_change_nothing(rig: Rig) -> None:
     with pytest.raises(JobFinished):
         await rig.ack(again)
     assert await rig.counts() == (1, 0, 0, 0)
+
+
+@pytest.mark.parametrize("outcome", [Outcome.RETRY, Outcome.REJECT])
+@on_both_engines
+async def test_a_repeated_acknowledgement_learns_the_outcome_of_the_first(rig: Rig, outcome: Outcome) -> None:
+    """It succeeds only if the first was applied, also after a crash, and has no second effect."""
+    await rig.create()
+    await rig.configure(queue_backoff_ms=0)
+    await rig.send(b"a", b"b")
+    applied, late = await rig.take(2, lock_ms=1000)
+    await rig.ack(applied, outcome=outcome, duration_ms=3_600_000)
+    await asyncio.sleep(2)
+    await rig.ack(*await rig.take())
+    await rig.restart(crash=True)
+    counts = await rig.counts()
+    await rig.ack(applied, outcome=outcome, duration_ms=0)
+    with pytest.raises(LockLost):
+        await rig.ack(applied)
+    for late_outcome in (outcome, Outcome.DONE):
+        with pytest.raises(JobFinishedElsewhere):
+            await rig.ack(late, outcome=late_outcome)
+    assert await rig.counts() == counts
+
+
+@on_both_engines
+async def test_the_jobs_of_an_unanswered_take_are_returned(rig: Rig) -> None:
+    """Also by the next coordinator. No attempt is used up, and other requests keep their jobs."""
+    await rig.create()
+    await rig.send(b"a", b"b")
+    await rig.take(id=7)
+    await rig.take(id=8)
+    await rig.restart()
+    assert [(job.value, job.attempt) for job in await rig.take(9, unanswered=[0, 7])] == [(b"a", 1)]
+
+
+@pytest.mark.parametrize("turns", range(0, 40, 3))
+@on_one_broker
+async def test_a_queue_is_not_deleted_under_a_take(rig: Rig, turns: int) -> None:
+    """Either the deletion is refused, or the worker gets its job from a new queue."""
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(b"a")
+    deleting = asyncio.ensure_future(rig.broker.queues.delete(GROUP))
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    jobs = await rig.take()
+    with suppress(GroupHasMembers):
+        await deleting
+    assert await rig.values(worker="other") == []
+    await rig.ack(*jobs)
 
 
 @on_one_broker
@@ -242,6 +294,20 @@ async def test_one_request_takes_from_several_topics(rig: Rig) -> None:
         await rig.send(b"a", b"b", topic=name)
     request = TakeRequest({"one": None, "two": [0]}, "w")
     assert {(await rig.broker.queues.take(GROUP, request))[0].topic for _ in range(2)} == {"one", "two"}
+
+
+@on_one_broker
+async def test_topics_take_turns_whatever_other_groups_and_empty_queues_do(rig: Rig) -> None:
+    names = [f"t{number:02}" for number in range(12)]
+    for name in names:
+        await rig.create(name)
+    for name in names[:2]:
+        await rig.send(*[b"a"] * 20, topic=name)
+    taken = []
+    for _ in range(10):
+        taken += await rig.broker.queues.take(GROUP, TakeRequest(dict.fromkeys(names), "w"))
+        await rig.take(group="other", topic=names[0])
+    assert [one.topic for one in taken] == names[:2] * 5
 
 
 @on_one_broker

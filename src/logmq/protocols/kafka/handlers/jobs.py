@@ -8,9 +8,9 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from logmq.broker.queues.jobs import Taken, TakeRequest
+from logmq.broker.queues.jobs import Taken, TakeRequest, check_take
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized
-from logmq.limits import JOBS_TAKEN_MAX, WORKER_NAME_SIZE_MAX
+from logmq.limits import JOBS_TAKEN_MAX, KAFKA_SMALL_REQUEST_SIZE, KIB
 from logmq.peers.failures import failure_of
 from logmq.protocols.jobs import require_work, take_for
 from logmq.protocols.kafka.api import OWN_APIS
@@ -20,15 +20,29 @@ from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 
+
+class _Parts(msgspec.Struct, array_like=True):
+    """A `JobsRequest` whose parts have not been decoded."""
+
+    group: msgspec.Raw
+    acks: msgspec.Raw
+    take: msgspec.Raw
+
+
 _WORKERS_NOTED_MAX = 100
+_TAKE_SIZE_MAX = 512 * KIB
+_LONG_ARRAY = 0xDD
+"""In MessagePack, the first byte of an array whose length follows in 32 bits."""
+_PARTS = msgspec.msgpack.Decoder(_Parts)
 _DECODER = msgspec.msgpack.Decoder(JobsRequest)
 _ENCODER = msgspec.msgpack.Encoder()
 
 
 async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Wait for jobs. The connection cancels this to end the wait, and the worker then gets no jobs."""
-    request, response = _request(frame), JobsResponse()
+    response = JobsResponse()
     try:
+        request = _request(frame, 0)
         with suppress(asyncio.CancelledError):
             if (bucket := context.session.rates.fetch) is not None:
                 await bucket.paid()
@@ -36,6 +50,8 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
                 response.coordinator = _coordinator(request.group, context)
                 take = _take if response.coordinator is None else _take_elsewhere
                 response.taken = await take(request.group, request.take, context)
+    except BadFrame:
+        raise
     except LogMQError as error:
         _fail(frame, response, error, context)
     return respond(frame, _ENCODER.encode(response))
@@ -43,12 +59,13 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
 
 async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Apply acknowledgements, and answer when they are durable."""
-    request, response = _request(frame), JobsResponse()
+    response = JobsResponse()
     try:
-        if len(request.acks) > JOBS_TAKEN_MAX:
-            raise InvalidJobRequest(f"a request can have {JOBS_TAKEN_MAX} acknowledgements, not {len(request.acks)}")
+        request = _request(frame, JOBS_TAKEN_MAX)
         require_work(context.access, request.group, {ack.topic for ack in request.acks})
         errors = await context.broker.queues.acknowledge(request.group, "", request.acks)
+    except BadFrame:
+        raise
     except LogMQError as error:
         _fail(frame, response, error, context)
     else:
@@ -61,21 +78,39 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     return respond(frame, _ENCODER.encode(response))
 
 
-def _request(frame: Frame) -> JobsRequest:
+def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
+    """A request, without what only brokers may set or a long poll would keep in vain. Raises: InvalidJobRequest."""
+    body = memoryview(frame.data)[frame.position :]
     try:
-        return _DECODER.decode(memoryview(frame.data)[frame.position :])
+        if len(body) > KAFKA_SMALL_REQUEST_SIZE:
+            _check_parts(_PARTS.decode(body))
+        request = _DECODER.decode(body)
     except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed {OWN_APIS[frame.key].title} request: {error}") from None
+    if len(request.acks) > ack_count_max:
+        raise InvalidJobRequest(f"this request can have {ack_count_max} acknowledgements, not {len(request.acks)}")
+    if (take := request.take) is None:
+        return request
+    take = replace(take, topics=dict.fromkeys(take.topics), is_kafka=False, workers=[], wants_values=False, user="")
+    return JobsRequest(request.group, request.acks, check_take(take))
+
+
+def _check_parts(parts: _Parts) -> None:
+    """Refuse a large request before it is decoded, which takes twenty times its size. Raises: InvalidJobRequest."""
+    head = bytes(memoryview(parts.acks)[:5])
+    if head[0] == _LONG_ARRAY and (count := int.from_bytes(head[1:])) > JOBS_TAKEN_MAX:
+        raise InvalidJobRequest(f"a request can have {JOBS_TAKEN_MAX} acknowledgements, not {count}")
+    if len(parts.take) > _TAKE_SIZE_MAX:
+        raise InvalidJobRequest(f"the names of a worker's topics can have {_TAKE_SIZE_MAX} bytes together")
 
 
 async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
     require_work(context.access, group, request.topics)
     bucket = context.session.rates.fetch
-    if len(context.job_workers) < _WORKERS_NOTED_MAX and len(request.worker) <= WORKER_NAME_SIZE_MAX:
+    if len(context.job_workers) < _WORKERS_NOTED_MAX:
         context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
-    request = replace(request, topics=dict.fromkeys(request.topics), is_kafka=False, workers=[], wants_values=False)
     taken = await take_for(context.broker, context.session, group, request)
     if bucket is not None:
         bucket.spend(sum([len(one.data) for one in taken]))

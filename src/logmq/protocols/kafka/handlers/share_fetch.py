@@ -21,7 +21,7 @@ from logmq.errors import (
     UnknownPartition,
     UnknownQueue,
 )
-from logmq.limits import JOB_LOCK_MAX_MS, JOBS_TAKEN_MAX, JOBS_TAKEN_SIZE
+from logmq.limits import JOB_LOCK_MAX_MS, JOBS_ACKNOWLEDGED_MAX, JOBS_TAKEN_MAX, JOBS_TAKEN_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.jobs import give_back, require_work, returns_of, take_for
 from logmq.protocols.kafka.api import SHARE_FETCH
@@ -52,9 +52,6 @@ from logmq.security.access import Operation, ResourceType
 
 _OUTCOMES = (Outcome.DONE, Outcome.DONE, Outcome.RETRY, Outcome.REJECT, Outcome.EXTEND)
 """By acknowledgement type: gap, accept, release, reject, renew."""
-
-ACKNOWLEDGED_COUNT_MAX = 10 * JOBS_TAKEN_MAX
-"""The offsets in the acknowledgements of one request. Without a limit, one range could name billions."""
 
 
 async def handle_frame(frame: Frame, context: KafkaContext) -> list[bytes]:
@@ -202,8 +199,8 @@ class _Exchange:
         if not 0 <= index < topic.partition_count:
             raise UnknownPartition(topic.name, index, topic.partition_count)
         self._acknowledged_count += sum([max(0, last - first + 1) for first, last, _ in batches])
-        if self._acknowledged_count > ACKNOWLEDGED_COUNT_MAX:
-            reason = f"a request can acknowledge at most {ACKNOWLEDGED_COUNT_MAX} offsets"
+        if self._acknowledged_count > JOBS_ACKNOWLEDGED_MAX:
+            reason = f"a request can acknowledge at most {JOBS_ACKNOWLEDGED_MAX} offsets"
             raise ApiError(ErrorCode.invalid_request, reason)
         by_outcome = _by_outcome(batches, may_renew=self._request.is_renew)
         return [Ack(topic.name, index, offsets, outcome) for outcome, offsets in by_outcome.items()]

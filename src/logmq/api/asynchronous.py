@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
@@ -490,8 +490,8 @@ class AsyncSubscription(FeedReader[T]):
         self._loop = asyncio.get_running_loop()
         self._topic = topic  # which keeps its client open
 
-    def __aiter__(self) -> Self:
-        return self
+    def __aiter__(self) -> AsyncIterator[Record[T]]:
+        return self._for_loop(_Loop(self))
 
     async def __anext__(self) -> Record[T]:
         while (record := self._next_nowait()) is None:
@@ -522,18 +522,20 @@ class AsyncSubscription(FeedReader[T]):
     async def close(self) -> None:
         """Stop reading and leave the group. With `auto_commit`, the finished messages are committed first.
 
-        Any task may call this to end the loop. Calling it again does nothing.
+        Any task may call this to end an `async for` loop. If the loop is busy with a message or
+        batch, the call returns at once: the loop finishes that, can still commit it, and then ends and leaves the
+        group. Calling it again does nothing.
         """
-        await self._feed.close()
+        await self._close()
 
     async def __aenter__(self) -> Self:
         await self._feed.opened()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.close()
+        await self._feed.close()
 
-    def __del__(self) -> None:
+    def _close_in_finalizer(self) -> None:
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._feed.close_soon)
 
@@ -545,10 +547,23 @@ class AsyncSubscription(FeedReader[T]):
         return cursor is not None
 
 
+class _Loop(AsyncIterator[T]):
+    """The iterator of one `async for` loop."""
+
+    def __init__(self, items: AsyncIterator[T]) -> None:
+        self._next = items.__anext__
+
+    def __anext__(self) -> Awaitable[T]:
+        return self._next()
+
+
 class _Batches(AsyncIterator[list[Record[T]]]):
     def __init__(self, subscription: AsyncSubscription[T], size: int) -> None:
         self._subscription = subscription
         self._size = size
+
+    def __aiter__(self) -> AsyncIterator[list[Record[T]]]:
+        return self._subscription._for_loop(_Loop(self))
 
     async def __anext__(self) -> list[Record[T]]:
         while not (batch := self._subscription._batch_nowait(self._size)):

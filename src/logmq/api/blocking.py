@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from logmq.api.blocking_jobs import Jobs
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 
 class Client(Log):
@@ -335,8 +336,11 @@ class Subscription(FeedReader[T]):
         self._runner = runner
         self._topic = topic  # which keeps its client open
 
-    def __iter__(self) -> Self:
-        return self
+    def __iter__(self) -> Iterator[Record[T]]:
+        return self._looping(self)
+
+    def _looping(self, items: Iterator[R]) -> Iterator[R]:
+        return iter(self._for_loop(partial(next, items)), None)
 
     def __next__(self) -> Record[T]:
         while (record := self._next_nowait()) is None:
@@ -351,7 +355,7 @@ class Subscription(FeedReader[T]):
         a list is committed after the loop has asked for the next one.
         """
         size = check_count(size, "size", 1)
-        return iter(partial(self._next_batch, size), [])
+        return _Batches(self, size)
 
     def commit(self, message: Record[T] | None = None) -> None:
         """Commit the group's offsets, and return once they are durable.
@@ -367,34 +371,47 @@ class Subscription(FeedReader[T]):
     def close(self) -> None:
         """Stop reading and leave the group. With `auto_commit`, the finished messages are committed first.
 
-        Any thread may call this to end the loop. Calling it again does nothing.
+        Any thread, and a signal handler, may call this to end a `for` loop. If the loop is busy with a message or
+        batch, the call returns at once: the loop finishes that, can still commit it, and then ends and leaves the
+        group. Calling it again does nothing.
         """
         with suppress(ClientClosed):
-            self._runner.call(self._feed.close())
+            self._runner.call(self._close())
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        with suppress(ClientClosed):
+            self._runner.call(self._feed.close())
 
-    def __del__(self) -> None:
+    def _close_in_finalizer(self) -> None:
         if isinstance(self._feed, GroupFeed) and self._runner.can_wait:
-            self.close()  # the statement after the loop finds the offsets committed
+            self.__exit__()  # the statement after the loop finds the offsets committed
         else:
             with suppress(ClientClosed):
                 self._runner.call_soon(self._feed.close_soon)
-
-    def _next_batch(self, size: int) -> list[Record[T]]:
-        while not (batch := self._batch_nowait(size)) and self._take():
-            pass
-        return batch
 
     def _take(self) -> bool:
         """Wait for more records; returns False at the end."""
         cursor = self._runner.call(self._feed.take())
         self._cursor = cursor or self._cursor
         return cursor is not None
+
+
+class _Batches(Iterator[list[Record[T]]]):
+    def __init__(self, subscription: Subscription[T], size: int) -> None:
+        self._subscription = subscription
+        self._size = size
+
+    def __iter__(self) -> Iterator[list[Record[T]]]:
+        return self._subscription._looping(self)
+
+    def __next__(self) -> list[Record[T]]:
+        while not (batch := self._subscription._batch_nowait(self._size)):
+            if not self._subscription._take():
+                raise StopIteration
+        return batch
 
 
 class Transaction(TransactionBlock):

@@ -108,6 +108,8 @@ class RecordFeed:
         self._has_begun = self._has_ended = self._has_looked_up = False
         self._closing: asyncio.Task[None] | None = None
         self.current: PartitionCursor | None = None
+        self.is_close_pending = False
+        """Whether `close_after_message` waits for the reader."""
         self._opening = opening.start(self._guarded(self._open()))
         open_feeds.add(self)
 
@@ -138,10 +140,16 @@ class RecordFeed:
             self._has_ended = wait_s <= 0
             if not self._has_ended:
                 await self._changes.wait(wait_s)
-        await self._at_end()
+        if self.closes_at_end():
+            await self.close()
         return None
 
-    async def _at_end(self) -> None:
+    def closes_at_end(self) -> bool:
+        """Whether to close the feed once the reader's loop has ended."""
+        return True
+
+    async def close_after_message(self) -> None:
+        """Close the feed while the reader's loop is running."""
         await self.close()
 
     def close_soon(self) -> asyncio.Task[None]:
@@ -217,8 +225,12 @@ class RecordFeed:
         if self.plan.until is not None:
             return _WATCH_INTERVAL_S if self._unread() else 0
         if self.plan.idle_s is not None and self._is_caught_up():
-            return min(self.plan.idle_s - waited_s, _WATCH_INTERVAL_S)
+            return min(self.plan.idle_s + self._standby_s() - waited_s, _WATCH_INTERVAL_S)
         return _WATCH_INTERVAL_S
+
+    def _standby_s(self) -> float:
+        """For how long silence does not count as idleness."""
+        return 0.0
 
     def _is_caught_up(self) -> bool:
         """Whether the brokers have said that there is nothing more, so that silence means idleness."""

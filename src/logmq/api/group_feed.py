@@ -26,6 +26,8 @@ _log = logging.getLogger("logmq.client")
 _COMMIT_INTERVAL_S = 0.5
 _LEAVE_S = 3.0
 """How long closing tries to commit and to leave the group. It is short so that Ctrl-C ends a program promptly."""
+_STANDBY_S = 60.0
+"""A member without partitions is not idle for this long. By default, those of a dead member are free after 45 s."""
 _CURSOR_IDS = count(1)
 
 
@@ -117,6 +119,9 @@ class GroupFeed(RecordFeed):
         is_reading = self._member.has_joined and self._member.owned == self._cursors.keys() == self._member.assigned
         return (is_reading or self._layout is None) and super()._is_caught_up()
 
+    def _standby_s(self) -> float:
+        return 0.0 if self._cursors or self._layout is None else _STANDBY_S
+
     def _follow_assignment(self) -> None:
         """Stop reading partitions that are no longer assigned."""
         if not self._cursors.keys() <= self._member.owned:
@@ -201,7 +206,7 @@ class GroupFeed(RecordFeed):
         return {one: offset for one, offset in reached.items() if not one.transactions}  # the reader's thread goes on
 
     def _handed(self) -> dict[PartitionCursor, int]:
-        return {one: one.handed for one in self._cursors.values() if one.handed > one.committed}
+        return {one: one.handed for one in list(self._cursors.values()) if one.handed > one.committed}
 
     async def _commit(
         self, retry: Retry, choose: Callable[[], Mapping[PartitionCursor, int]], **transaction: Any
@@ -220,9 +225,17 @@ class GroupFeed(RecordFeed):
 
     # -- the end -------------------------------------------------------------------------------------------------------
 
-    async def _at_end(self) -> None:
+    def closes_at_end(self) -> bool:
         """Without `auto_commit` the member stays after the last message, since the reader may have yet to commit."""
-        if self._auto_commit or self._closing is not None:
+        return self._auto_commit or self._closing is not None or (self.is_close_pending and not self._handed())
+
+    async def close_after_message(self) -> None:
+        """Hand out nothing more, but stay a member until the reader has finished and committed what it has."""
+        self.is_close_pending = self._has_ended = True
+        for cursor in self._cursors.values():
+            cursor.is_stopped = True
+        self._changes.notify()
+        if self.current is None and self.closes_at_end():
             await self.close()
 
     async def close(self) -> None:

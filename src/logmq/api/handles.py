@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import weakref
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -20,6 +22,7 @@ from logmq.arguments import check_count, checked
 from logmq.client.errors import ClientClosed
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 Key: TypeAlias = str | bytes
 Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
@@ -83,7 +86,7 @@ def one_call(pending: SendBuffer, call_soon: Callable[[Callable[[], None]], obje
         raise
 
 
-class FeedReader(Generic[T]):
+class FeedReader(ABC, Generic[T]):
     """Hands out the records of a feed, and notes how far the program has come."""
 
     def __init__(self, feed: RecordFeed, codec: ValueCodec, session: ClientSession) -> None:
@@ -91,6 +94,28 @@ class FeedReader(Generic[T]):
         self._session = session
         self._typed = None if codec.is_raw else codec.typed
         self._cursor = PartitionCursor(-1, 0)
+        self._loops: set[weakref.ref[Any]] = set()
+        """The `for` loops that are running."""
+
+    def _for_loop(self, iterator: R) -> R:
+        """Count a loop as running for as long as `iterator` exists, to which only that loop refers."""
+        self._loops.add(weakref.ref(iterator, self._loop_ended))
+        return iterator
+
+    def _loop_ended(self, loop: weakref.ref[Any]) -> None:
+        self._loops.discard(loop)
+        if self._feed.is_close_pending and self._feed.closes_at_end():
+            self._close_in_finalizer()
+
+    @abstractmethod
+    def _close_in_finalizer(self) -> None:
+        """Close the feed. A finalizer can run on any thread."""
+
+    def __del__(self) -> None:
+        self._close_in_finalizer()
+
+    async def _close(self) -> None:
+        await (self._feed.close_after_message() if self._loops else self._feed.close())
 
     def _next_nowait(self) -> Record[T] | None:
         """The next record; None if the feed must be asked for more. The program is done with the last one."""

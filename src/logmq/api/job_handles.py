@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
-import socket
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -14,6 +12,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from logmq.api.handles import JobOptions, TopicHandle
+from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
 from logmq.api.worker import Hold, JobWorker, WorkPlan
@@ -35,7 +34,7 @@ _DROPPED = "the program dropped the job without acknowledging it; use `with job:
 
 def work_plan(group: str, name: str | None, lock_time: Duration | None) -> WorkPlan:
     """Check the arguments that all workers have. Raises: TypeError, ValueError, RequestError."""
-    check_worker(name := f"{socket.gethostname()}:{os.getpid()}" if name is None else checked(name, str, "name"))
+    check_worker(name := process_name() if name is None else checked(name, str, "name"))
     lock_ms = None if lock_time is None else duration_ms(lock_time, "lock_time", JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
     return WorkPlan(group_name(group), name, lock_ms)
 

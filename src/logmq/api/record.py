@@ -11,6 +11,7 @@ from msgspec import Struct
 T_co = TypeVar("T_co", covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TIME_MIN_MS, _TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999
 
 
 class Receipt(NamedTuple):
@@ -26,8 +27,8 @@ class Receipt(NamedTuple):
 
 
 def time_of(time_ms: int) -> datetime:
-    """The time in UTC for milliseconds since 1970."""
-    return _EPOCH + timedelta(milliseconds=time_ms)
+    """The time in UTC for milliseconds since 1970. One outside the years 1 to 9999 becomes the nearest within."""
+    return _EPOCH + timedelta(milliseconds=min(max(time_ms, _TIME_MIN_MS), _TIME_MAX_MS))
 
 
 class Record(Struct, Generic[T_co], eq=False, gc=False):

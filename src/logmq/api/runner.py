@@ -16,6 +16,8 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Any, Protocol, TypeVar
 
+from logmq.api.log_relay import relayed_logging
+from logmq.api.process import close_with_child, gevent_monkey, refuse_eventlet, unpatched
 from logmq.api.session import ClientSession
 from logmq.client.errors import ClientClosed
 from logmq.server.loops import new_loop
@@ -60,12 +62,6 @@ class _GreenletSignal:
         return bool(self._event.wait(timeout_s))
 
 
-def _gevent() -> Any:
-    """gevent's module `monkey`, if it has replaced threads with greenlets."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey if monkey is not None and monkey.is_module_patched("threading") else None
-
-
 class SessionThread:
     """A session and its thread. `closed` makes the error for calls after `close`. Safe to use from any thread."""
 
@@ -77,11 +73,10 @@ class SessionThread:
         self._is_closing = self._has_ended = False
         self._failure: BaseException | None = None
         self._ended: _Signal | None = None
-        monkey = _gevent()
+        refuse_eventlet()
+        monkey = gevent_monkey()
         self._new_signal: Callable[[], _Signal] = _ThreadSignal if monkey is None else _GreenletSignal
-        self._thread_id: Callable[[], int] = (
-            _thread.get_ident if monkey is None else monkey.get_original("_thread", "get_ident")
-        )
+        self._thread_id: Callable[[], int] = unpatched("get_ident")
         started = self._new_signal()
         if monkey is None:
             threading.Thread(target=self._run, args=(new_session, started), name="logmq-client", daemon=True).start()
@@ -89,11 +84,14 @@ class SessionThread:
             for module in _IMPORTED_BY_THE_LOOP:
                 with suppress(ImportError):
                     import_module(module)
-            monkey.get_original("_thread", "start_new_thread")(self._run, (new_session, started))
+            unpatched("start_new_thread")(self._run, (new_session, started))
         self._wait(started)
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop and wait for its result; an interruption cancels it. Raises: ClientClosed."""
+        if self._thread_id() == self._own_thread and os.getpid() == self._process:
+            work.close()
+            raise RuntimeError("cannot wait for a LogMQ client on its own I/O thread, where a finalizer may run")
         done, tasks = self._new_signal(), list[asyncio.Task[T]]()
 
         def begin() -> None:
@@ -152,7 +150,7 @@ class SessionThread:
     def _run(self, new_session: Callable[[], ClientSession], started: _Signal) -> None:
         self._own_thread = self._thread_id()
         try:
-            with asyncio.Runner(loop_factory=new_loop) as runner:
+            with relayed_logging(), asyncio.Runner(loop_factory=new_loop) as runner:
                 runner.run(self._serve(new_session, started))
         except BaseException as error:
             self._failure = error
@@ -192,6 +190,7 @@ class Runners:
                 runner = self._by_process.get(os.getpid())
                 if runner is None and not self._is_closed:
                     runner = self._by_process[os.getpid()] = SessionThread(self._new_session, self._closed)
+                    close_with_child(self)
         if runner is None or self._is_closed:
             raise self._closed()
         return runner

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import signal
+import socket
 import subprocess
 import sys
 import textwrap
 import threading
+from importlib.util import find_spec
 from pathlib import Path
 
+import httpx
 import pytest
 from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess, environment, run
@@ -87,6 +91,116 @@ def test_the_exit_of_a_program_flushes_and_commits(broker: logmq.Broker, name: s
     """
     assert output_of(text, broker) == ""
     assert (broker.lag(name, name), broker.describe_group(name).members) == (2, [])
+
+
+@pytest.mark.parametrize("method", ["fork", pytest.param("forkserver", marks=pytest.mark.long)])
+def test_a_child_of_multiprocessing_flushes_when_it_ends(
+    broker: logmq.Broker, name: str, method: str, tmp_path: Path
+) -> None:
+    """It runs no `atexit` handlers. Its other threads can use the client until they end too."""
+    broker.topic(name).send_many([b"job"] * 100)
+    text = f"""
+        import multiprocessing, threading, logmq
+        log = logmq.Client("{broker.address}")
+        log.topics()
+
+        def work():
+            global worker  # closing it would flush
+            threading.main_thread().join()
+            worker = log.worker("{name}", ["{name}"])
+            for job in worker.take(100):
+                job.done(wait=False)
+            log.topic("{name}-out").buffered().send(b"buffered")
+
+        def child():
+            log.topics()
+            threading.Thread(target=work).start()
+
+        if __name__ == "__main__":
+            multiprocessing.get_context("{method}").Process(target=child).start()
+    """
+    (tmp_path / "main.py").write_text(textwrap.dedent(text))
+    assert run([sys.executable, str(tmp_path / "main.py")]) == (0, "")
+    assert (broker.lag(name, name), len(list(broker.topic(f"{name}-out").read()))) == (0, 1)
+
+
+@pytest.mark.parametrize("auto_commit", [True, False])
+def test_closing_in_a_signal_handler_lets_the_batch_finish(broker: logmq.Broker, name: str, auto_commit: bool) -> None:
+    topic, seen = broker.topic(name), []
+    topic.send_many([b""] * 6)
+    messages = topic.subscribe(name, auto_commit=auto_commit)
+    before = signal.signal(signal.SIGTERM, lambda *_: messages.close())
+    try:
+        for batch in messages.batches(2):
+            signal.raise_signal(signal.SIGTERM)
+            seen += batch
+            if not auto_commit:
+                messages.commit()
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert (len(seen), broker.lag(name, name), broker.describe_group(name).members) == (2, 4, [])
+
+
+async def test_closing_in_another_task_lets_the_transaction_commit(broker: logmq.Broker, name: str) -> None:
+    topic = broker.aio.topic(name)
+    await topic.send_many([b""] * 3)
+    messages = topic.subscribe(name)
+    async for message in messages:
+        await asyncio.create_task(messages.close())
+        async with broker.aio.transaction() as transaction:
+            transaction.consumed(message)
+    assert (broker.lag(name, name), broker.describe_group(name).members) == (2, [])
+
+
+def test_closing_takes_effect_when_the_loop_is_left(broker: logmq.Broker, name: str) -> None:
+    """And at once without a loop. The message is not finished in either case."""
+    topic = broker.topic(name)
+    topic.send(b"")
+    messages = topic.subscribe(name)
+    for _ in messages:
+        messages.close()
+        break
+    assert broker.describe_group(name).members == []
+    messages = topic.subscribe(name)
+    next(messages.batches())
+    messages.close()
+    assert (broker.lag(name, name), broker.describe_group(name).members) == (1, [])
+
+
+def test_members_show_their_host_and_process(broker: logmq.Broker, name: str) -> None:
+    broker.topic(name).send(b"")
+    with broker.topic(name).subscribe(name) as messages:
+        next(messages)
+        (member,) = httpx.get(f"http://{broker.address}/groups/{name}", trust_env=False).json()["members"]
+    assert member["client_id"] == f"{socket.gethostname()}:{os.getpid()}"
+
+
+@pytest.mark.parametrize(
+    "prelude", ["", pytest.param("from gevent import monkey; monkey.patch_all()", marks=pytest.mark.long)]
+)
+def test_a_logging_handler_can_send_what_the_client_logs(broker: logmq.Broker, name: str, prelude: str) -> None:
+    """The client logs on its I/O thread, for which the handler has to wait."""
+    text = f"""
+        {prelude}
+        import logging, logmq
+        log = logmq.Client()
+
+        class Handler(logging.Handler):
+            def emit(self, record):
+                log.topic("{name}").send(record.getMessage())
+
+        logging.getLogger().addHandler(Handler())
+        print(next(log.topic("{name}").subscribe()).value)
+    """
+    assert output_of(text, broker) == f"b'topic {name} does not exist; waiting for it'\n"
+
+
+@pytest.mark.skipif(find_spec("eventlet") is None, reason="eventlet is not installed")
+def test_eventlet_is_refused(broker: logmq.Broker) -> None:
+    text = f"import eventlet; eventlet.monkey_patch(); import logmq; logmq.Client('{broker.address}').topics()"
+    code, output = run([sys.executable, "-c", text])
+    assert code == 1
+    assert "RuntimeError: LogMQ does not work under eventlet" in output
 
 
 def test_greenlets_wait_without_blocking_each_other(broker: logmq.Broker, name: str) -> None:

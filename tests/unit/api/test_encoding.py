@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from logmq.api.kafka.batches import ClientProducer, RecordOrigin, decode_batches, encode_batch
 from logmq.api.kafka.key_hashes import partitions_of
+from logmq.api.record import time_of
 from logmq.api.settings import seeds_of
 from logmq.api.values import ValueCodec
 from logmq.broker.producing.partitioner import PARTITIONERS
@@ -78,3 +79,8 @@ def test_addresses_with_and_without_tls_are_not_mixed() -> None:
     """Otherwise a failover would send the password in the clear."""
     with pytest.raises(ValueError, match="same TLS"):
         seeds_of(["logmqs://a:1", "b:2"], None, None)
+
+
+def test_every_timestamp_has_a_date() -> None:
+    """A Kafka producer can store any 64-bit number."""
+    assert (time_of(-(2**63)).year, time_of(2**63 - 1).year) == (1, 9999)

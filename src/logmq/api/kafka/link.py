@@ -7,6 +7,8 @@ response    size i32 | correlation id i32 | tags | body
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import struct
 from collections import deque
 from functools import partial
@@ -25,6 +27,11 @@ _SIZE_SIZE = 4
 _SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
 """Key, version and body of the one request that has no flexible version."""
 _CONNECT_TIMEOUT_S = 10.0
+
+
+def process_name() -> str:
+    """How the members of groups and the workers of queues are shown to operators."""
+    return f"{socket.gethostname()}:{os.getpid()}"
 
 
 class KafkaLink(asyncio.Protocol):

@@ -13,7 +13,7 @@ from typing import Any
 from uuid import uuid4
 
 from logmq.api.kafka.cluster import GROUP, ClusterClient, CoordinatorClient
-from logmq.api.kafka.link import CLIENT_ID, Links
+from logmq.api.kafka.link import Links, process_name
 from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Code, RequestType
 from logmq.errors import LogMQError
 
@@ -29,9 +29,9 @@ class GroupMemberClient:
     """`on_change` is called after each heartbeat, which may have changed `epoch`, `assigned` and `owned`."""
 
     def __init__(
-        self, cluster: ClusterClient, group: str, topic: str, on_change: Callable[[], None], client_id: str = CLIENT_ID
+        self, cluster: ClusterClient, group: str, topic: str, on_change: Callable[[], None], client_id: str = ""
     ) -> None:
-        self._links = Links(client_id)  # heartbeats must not wait behind the client's other requests
+        self._links = Links(client_id or process_name())  # heartbeats must not wait behind other requests
         self._coordinator = CoordinatorClient(cluster, self._links, GROUP, group)
         self._group = group
         self._topic = topic

@@ -210,6 +210,12 @@ class Channel(base.StdChannel):
             if (job := self._jobs.pop(tag, None)) is not None:
                 self._job_taker().done(job)
 
+    def ack_durably(self, delivery_tag: int) -> bool:
+        """Finish a message, and wait for the broker. Returns False if it may go to another consumer. For any thread."""
+        if (job := self._jobs.pop(delivery_tag, None)) is None:
+            return self._records.pop(delivery_tag, None) is not None
+        return self._job_taker().done_durably(job)
+
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
         """Put a message back into its queue, or else make it a dead letter."""
         if (job := self._jobs.pop(delivery_tag, None)) is not None:

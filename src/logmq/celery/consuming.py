@@ -6,6 +6,7 @@ ones. Locks outlive a restart of the broker, so the thread just tries again.
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections import deque
@@ -19,11 +20,13 @@ import kombu
 import logmq
 from logmq.celery.bindings import Bindings
 from logmq.celery.celery_state import waiting_task_count
-from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed
+from logmq.celery.errors import RETRY_PAUSE_S, TASK_PATIENCE_S, ConnectionFailed
 from logmq.celery.following import start_thread
 from logmq.celery.messages import incoming, start_now
 from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace
 from logmq.celery.revocations import was_revoked
+
+_log = logging.getLogger(__name__)
 
 _DUE = "logmq-job-due"
 _READY_MAX = 1000
@@ -53,7 +56,7 @@ class JobTaker:
         self._held_count = 0
         self._ready: deque[Taken] = deque()
         self._failure: Exception | None = None
-        self._is_running = self._was_interrupted = False
+        self._is_running = self._was_interrupted = self._is_closed = False
 
     def set_limit(self, count: int) -> None:
         """Set the prefetch count; 0 is no limit."""
@@ -102,6 +105,30 @@ class JobTaker:
         job.done(wait=False)
         self._let_go()
 
+    def done_durably(self, job: logmq.Job[bytes]) -> bool:
+        """Acknowledge a job, and wait through any outage. Returns whether the broker has confirmed it."""
+        try:
+            self._confirm(job)
+        except logmq.LogMQError as error:
+            _log.warning("a task was not started, because it could not be acknowledged: %s", error)
+            return False
+        finally:
+            self._let_go()
+        return True
+
+    def _confirm(self, job: logmq.Job[bytes]) -> None:
+        deadline_s = time.monotonic() + TASK_PATIENCE_S
+        while True:
+            try:
+                return job.done()
+            except logmq.TimedOut:
+                if self._is_closed or time.monotonic() >= deadline_s:
+                    raise
+            except logmq.JobFinished:
+                if not _was_confirmed(job):  # the confirmation may have arrived between two calls
+                    raise
+                return None
+
     def reject(self, job: logmq.Job[bytes], *, requeue: bool) -> None:
         """Have a job delivered again, or make it a dead letter."""
         if requeue:
@@ -112,6 +139,7 @@ class JobTaker:
 
     def close(self) -> None:
         """Send the last acknowledgements, and give back all other jobs. If that fails, their locks expire."""
+        self._is_closed = True
         self.set_topics([])
         with suppress(logmq.LogMQError):
             self._worker.close()
@@ -180,3 +208,12 @@ class JobTaker:
                 self._held_count -= 1
                 with suppress(logmq.ClientClosed):
                     one.job.release(wait=False)
+
+
+def _was_confirmed(job: logmq.Job[bytes]) -> bool:
+    """Without waiting, `done` raises only if an earlier call has succeeded, and not if the broker has refused it."""
+    try:
+        job.done(wait=False)
+    except logmq.JobFinished:
+        return True
+    return False

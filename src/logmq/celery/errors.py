@@ -18,7 +18,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RETRY_PAUSE_S = 1.0
-_TASK_PATIENCE_S = 3600.0
+TASK_PATIENCE_S = 3600.0
 """How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
 _is_patient = ContextVar("logmq.celery.is_patient", default=False)
 
@@ -43,7 +43,7 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
 
     @functools.wraps(function)
     def translated(*args: P.args, **kwargs: P.kwargs) -> T:
-        deadline_s = time.monotonic() + _TASK_PATIENCE_S
+        deadline_s = time.monotonic() + TASK_PATIENCE_S
         while True:
             try:
                 return function(*args, **kwargs)

@@ -12,9 +12,12 @@ from typing import TYPE_CHECKING, Any
 from celery import signals
 
 from logmq.celery.errors import waiting_out_outages
+from logmq.celery.starting import Ticket, run_at_most_once
 
 if TYPE_CHECKING:
     from celery.worker.request import Request
+
+_LOCAL_POOLS = ("celery.concurrency.solo", "celery.concurrency.thread")
 
 
 def _enable_mingle_and_gossip(**_: Any) -> None:
@@ -26,12 +29,16 @@ def _enable_mingle_and_gossip(**_: Any) -> None:
 
 
 def _on_task_received(request: Request, **_: Any) -> None:
-    if _has_our_backend(request):
+    if _has_our_backend(request) or _needs_ticket(request):
         request.execute_using_pool = partial(_execute, request)
 
 
 def _has_our_backend(request: Request) -> bool:
     return hasattr(request.task.backend, "resume_chord")
+
+
+def _needs_ticket(request: Request) -> bool:
+    return not request.task.acks_late and hasattr(request.message.channel, "ack_durably")
 
 
 def _execute(request: Request, pool: Any, **options: Any) -> Any:
@@ -48,6 +55,8 @@ class _Execution:
     def __init__(self, request: Request, pool: Any) -> None:
         self._request = request
         self._pool = pool
+        self._acknowledge: Callable[[], bool] | None = None
+        self._is_accepted = False
 
     def apply_async(self, trace: Callable[..., Any], **options: Any) -> Any:
         """Hand the task to the pool."""
@@ -59,10 +68,21 @@ class _Execution:
             ("timeout_callback", False),
         ]:
             options[name] = partial(self._report, options[name], resumes_chord)
+        if _needs_ticket(request):
+            self._acknowledge = partial(request.message.channel.ack_durably, request.message.delivery_tag)
+            is_local = self._pool.is_green or type(self._pool).__module__ in _LOCAL_POOLS
+            trace = partial(run_at_most_once, Ticket.issue(self._acknowledge, for_other_process=not is_local), trace)
+            options["accept_callback"] = self._on_accepted
         return self._pool.apply_async(trace, **options)
+
+    def _on_accepted(self, pid: int, time_accepted: float) -> None:
+        self._request.acknowledged = self._is_accepted = True  # the ticket takes the place of Celery's acknowledgement
+        self._request.on_accepted(pid, time_accepted)
 
     def _report(self, callback: Callable[..., None], resumes_chord: bool, /, *args: Any, **kwargs: Any) -> None:
         """Tell the request how the task ended. If its process was lost, this stores the result in its place."""
+        if self._is_accepted:  # the process may have died before it used its ticket
+            self._request.message.channel.basic_ack(self._request.message.delivery_tag)
         with waiting_out_outages():
             try:
                 if resumes_chord and self._request.chord and _has_our_backend(self._request):

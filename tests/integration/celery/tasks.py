@@ -77,10 +77,11 @@ def record(self, path, line=None):
 
 
 @shared_task(name="hold", bind=True)
-def hold(self, path, line="started"):
+def hold(self, path, line="started", report=True):
     """Runs until the file `<path>.go` exists."""
     note(path, line)
-    self.update_state(state="HOLDING")
+    if report:
+        self.update_state(state="HOLDING")
     while not Path(f"{path}.go").exists():
         time.sleep(0.02)
     return self.request.delivery_info["redelivered"]

@@ -101,6 +101,59 @@ def test_a_killed_broker_loses_no_task(tmp_path: Path, pool: str) -> None:
 
 
 @long
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
+def test_without_acks_late_a_task_starts_only_once_it_is_acknowledged(tmp_path: Path, pool: str) -> None:
+    """A worker that is cut off from the broker does not start its prefetched tasks, which go to another worker."""
+    (port,) = free_ports(1)
+    options = {"lock_time": 2, "timeout": 1}
+    with Project(f"logmq://127.0.0.1:{port}", result_backend=None, broker_transport_options=options) as project:
+        held, ran = tmp_path / "held", tmp_path / "ran"
+        with BrokerProcess(tmp_path / "data", f"--port={port}") as broker, logmq.Client(str(port)) as log:
+            project.task("hold").apply_async([str(held)], {"report": False})
+            for number in range(3):
+                project.task("record").delay(str(ran), number)
+            first = project.worker("first", "-c1", "--prefetch-multiplier=8", pool=pool)
+            eventually(lambda: lines(held) and queue_info(log, "celery").running == 3)
+            broker.kill()
+        (tmp_path / "held.go").touch()
+        first.output.wait_for("Task hold.* succeeded")
+        time.sleep(3)  # in which the tasks would run, and the first wait for the broker times out
+        assert lines(ran) == []
+        os.killpg(first.process.pid, signal.SIGSTOP)
+        with BrokerProcess(tmp_path / "data", f"--port={port}"), logmq.Client(str(port)) as log:
+            second = project.worker("second")
+            eventually(lambda: len(lines(ran)) == 3)
+            second.stop()
+            os.killpg(first.process.pid, signal.SIGCONT)
+            first.output.wait_for_count("a task was not started", 3)
+            project.task("record").delay(str(ran), "later")
+            eventually(lambda: "later" in lines(ran) and unfinished(log, "celery") == 0)
+            assert (lines(held), sorted(lines(ran))) == (["started"], ["0", "1", "2", "later"])
+
+
+@long
+def test_without_acks_late_a_killed_broker_repeats_no_task(tmp_path: Path) -> None:
+    """It is killed three times while two workers are busy. No task is lost either."""
+    (port,) = free_ports(1)
+    ran, options = tmp_path / "ran", {"lock_time": 5}
+    with Project(f"logmq://127.0.0.1:{port}", result_backend=None, broker_transport_options=options) as project:
+        for round in range(4):
+            with BrokerProcess(tmp_path / "data", f"--port={port}") as broker, logmq.Client(str(port)) as log:
+                if round == 0:
+                    for number in range(2000):
+                        project.task("record").delay(str(ran), number)
+                    workers = [project.worker(pool, pool=pool) for pool in ("prefork", "threads")]
+                if round < 3:
+                    eventually(lambda round=round: len(lines(ran)) > 500 * round + 200)
+                    broker.kill()
+                    continue
+                eventually(lambda: unfinished(log, "celery") == 0)
+                for worker in workers:
+                    worker.stop()
+        assert sorted(map(int, lines(ran))) == list(range(2000))
+
+
+@long
 def test_an_outage_that_outlasts_all_timeouts(tmp_path: Path) -> None:
     """A task that was acknowledged early still stores its result and continues its chain."""
     (port,) = free_ports(1)
@@ -180,6 +233,19 @@ def test_a_long_task_keeps_its_lock(url: str, namespace: str, log: logmq.Client,
         assert result.get(WAIT_S) is False
         eventually(lambda: unfinished(log, namespace) == 0)
         assert (lines(tmp_path / "held"), len(lines(tmp_path / "due"))) == (["started"], 1)
+
+
+@long
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_busy_worker_stops_without_losing_a_task(url: str, tmp_path: Path, pool: str) -> None:
+    """Without `acks_late`, each task has either run or gone back to the queue."""
+    with Project(url, result_backend=None) as project:
+        for number in range(1000):
+            project.task("record").delay(str(tmp_path / "ran"), number)
+        worker = project.worker(pool=pool)
+        eventually(lambda: len(lines(tmp_path / "ran")) > 50)
+        worker.stop()
+        assert len(lines(tmp_path / "ran")) + project.app.control.purge() == 1000
 
 
 @long

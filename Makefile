@@ -101,9 +101,10 @@ bench: $(VENV)/.installed-bench ## Load tests beside other brokers; results in b
 console: ## Build the web console from console/ (needs Node 20.19 or newer)
 	cd console && npm ci --silent && npm run --silent check && npm run --silent build
 
-dist: $(VENV)/.installed-dev ## Build the wheel and the source distribution into dist/
+# `build` fetches the build backend by itself, so neither LogMQ's dependencies nor the tools for development are installed.
+dist: $(BIN)/python ## Build the wheel and the source distribution into dist/
 	rm -rf dist
-	$(BIN)/python -m pip install --quiet build
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check build
 	$(BIN)/python -m build
 
 clean: ## Remove what was built, never ./data

@@ -101,6 +101,14 @@ def test_serve_makes_the_environment_installs_and_starts_the_broker(checkout: Ch
     assert serve == "logmq serve --port 9000 --sync 100ms"
 
 
+def test_dist_installs_only_the_build_tool(checkout: Checkout) -> None:
+    """The tools for development are hundreds of times larger than the wheel."""
+    assert checkout.make("dist").returncode == 0
+    _, install, build = checkout.calls()
+    assert install.startswith("python -m pip install") and install.endswith(" build")
+    assert build == "python -m build"
+
+
 def test_a_second_run_installs_nothing(checkout: Checkout) -> None:
     """pip runs again only when pyproject.toml changed."""
     checkout.make("serve")

@@ -12,6 +12,8 @@ import httpx
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 
+import logmq
+
 Run = Callable[..., bytes]
 
 RECORDS: list[dict[str, Any]] = [
@@ -106,6 +108,18 @@ def test_messages_are_spread_on_request_only(run: Run, http: httpx.Client) -> No
     assert run("consume", "spread/2").split() == [b"6"]
     run("produce", "new-topic", "--spread", stdin=b"1\n2\n")
     assert run("consume", "new-topic").split() == [b"1", b"2"]
+
+
+def test_a_value_that_is_too_large_for_http_as_json_is_copied(run: Run, broker: BrokerProcess) -> None:
+    """Its base64 exceeds the limit for a request's body. The records around it keep their order."""
+    with logmq.Client(f"127.0.0.1:{broker.port}") as log:
+        for name in ("large", "large-copy"):
+            log.create_topic(name, 1, {"max.message.bytes": "15MB"})
+        for value in (b"before", b"\xff" * 14_000_000, b"after"):
+            log.topic("large").send(value, key=b"\xfe", headers={"h": None})
+    lines = run("consume", "large", "--format", "json")
+    run("produce", "large-copy", "--format", "json", stdin=lines)
+    assert hash(run("consume", "large-copy", "--format", "json")) == hash(lines)
 
 
 def test_a_refused_line_is_named(run: Run, http: httpx.Client) -> None:

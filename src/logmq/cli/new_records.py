@@ -22,6 +22,7 @@ from logmq.cli.input_file import NOT_UTF8
 from logmq.cli.options import MessageFormat
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.records import Place, partition_count, produce_records
 from logmq.records.json_input import seconds_warning, syntax_problem
@@ -238,6 +239,7 @@ class RecordSender:
     def __init__(self, server: Address, topic: str, recipe: Recipe, *, quiet: bool) -> None:
         self._runner = asyncio.Runner()
         self._link = HttpLink(server, CONNECT_TIMEOUT_S)
+        self._server = server
         self._topic = topic
         self._recipe = recipe
         self._maker: RecordMaker | None = None
@@ -275,9 +277,18 @@ class RecordSender:
             records = maker.records_of(lines)
         except UnusableLine as error:
             raise self._refused(numbers, error.index, str(error)) from None
+        places = self._store(numbers, records)
+        if self._warns and maker.warning is not None:
+            self._warns = False
+            click.echo(f"logmq: warning: {maker.warning}", err=True)
+        return places
+
+    def _store(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Place]:
         try:
             places = self._runner.run(produce_records(self._link, self._topic, records))
         except RequestRefused as error:
+            if error.code == "BODY_TOO_LARGE":
+                return self._store_in_parts(numbers, records)
             at_fault = _FIELD.fullmatch(error.field)
             index, field = (0, "") if at_fault is None else (int(at_fault[1]), at_fault[2])
             reason = f"{field}: {error}" if field else str(error)
@@ -287,10 +298,20 @@ class RecordSender:
                 reason += "; to store each line as it is, use --format jsonl"
             raise self._refused(numbers, index, reason) from None
         self._has_stored = True
-        if self._warns and maker.warning is not None:
-            self._warns = False
-            click.echo(f"logmq: warning: {maker.warning}", err=True)
         return places
+
+    def _store_in_parts(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Place]:
+        """Store records that are too large for one request."""
+        if half := len(records) // 2:
+            return self._store(numbers[:half], records[:half]) + self._store(numbers[half:], records[half:])
+        from logmq.cli.large_record import store_large_record  # noqa: PLC0415 - slow to load, and rarely needed
+
+        try:
+            place = store_large_record(self._server, self._topic, records[0])
+        except ServerError as error:
+            raise self._refused(numbers, 0, error.reason) from None
+        self._has_stored = True
+        return [place]
 
     def _refused(self, numbers: Sequence[int], index: int, reason: str) -> SystemExit:
         """Say which line cannot be stored and which lines were stored."""

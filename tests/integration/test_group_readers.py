@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -13,13 +14,15 @@ from functools import partial
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 
+import logmq.client
+
 
 @contextmanager
 def following(broker: BrokerProcess, topic: str, group: str) -> Iterator[subprocess.Popen[bytes]]:
     """A command that follows a topic; interrupted at the end if it still runs."""
     process = subprocess.Popen(
         [sys.executable, "-m", "logmq", "consume", topic, "--group", group, "--follow"],
-        env=environment({"LOGMQ_SERVER": f"127.0.0.1:{broker.port}"}),
+        env=environment({"LOGMQ_SERVER": f"127.0.0.1:{broker.port}", "PYTHONUNBUFFERED": "1"}),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )
@@ -69,6 +72,36 @@ def test_a_follower_is_a_member_until_it_ends(broker: BrokerProcess, topic: byte
         until(lambda: broker.ask(b"COMMITTED %b %b" % (topic, topic)) == [b"OFFSET 14"])
     assert process.returncode == 130
     assert broker.ask(b"COMMIT %b %b 0" % (topic, topic)) == [b"OK"]
+
+
+def test_sigterm_commits_what_was_printed_and_leaves_the_group(broker: BrokerProcess, topic: bytes) -> None:
+    """The signal arrives while the command waits for its output to be read. Its member shows the process."""
+    name = topic.decode()
+    broker.ask(b"PRODUCE %b %b" % (topic, b"x" * 500_000))
+    with following(broker, name, name) as process:
+        assert process.stdout.read(1) == b"x"
+        with logmq.client.Client(f"127.0.0.1:{broker.port}") as client:
+            (member,) = client.group(name).members
+        assert member.client_id == f"logmq-consume@{socket.gethostname()}:{process.pid}"
+        process.terminate()
+        assert len(process.stdout.read()) == 500_000
+        assert process.wait(60) == -signal.SIGTERM
+    assert broker.ask(b"COMMITTED %b %b" % (topic, topic)) == [b"OFFSET 500004"]
+    assert broker.ask(b"COMMIT %b %b 0" % (topic, topic)) == [b"OK"]
+
+
+def test_a_follower_does_not_wait_for_a_killed_one(broker: BrokerProcess, topic: bytes) -> None:
+    """It reads at once, although the group still assigns the partition to its predecessor. It ends with its reader."""
+    name = topic.decode()
+    broker.ask(b"PRODUCE %b one" % topic)
+    with following(broker, name, name) as first:
+        until(lambda: broker.ask(b"COMMITTED %b %b" % (topic, topic)) == [b"OFFSET 7"])
+        first.kill()
+    broker.ask(b"PRODUCE %b two" % topic)
+    with following(broker, name, name) as second:
+        assert printed(second) == b"two\n"
+        second.stdout.close()
+        assert second.wait(20) == 141
 
 
 def test_several_readers_of_a_partition_read_all_of_it(broker: BrokerProcess, topic: bytes) -> None:

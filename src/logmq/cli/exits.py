@@ -87,11 +87,13 @@ def _explain_client_error(error: Exception) -> tuple[ExitCode, str] | None:
         ProtocolViolation,
         ServerError,
         TimedOut,
+        Unreachable,
     )
 
     match error:
         case CannotConnect():
-            return ExitCode.UNREACHABLE, f"{error}; is it running? start it with: logmq serve; {_ADDRESS_HINT}"
+            hint = "" if isinstance(error, Unreachable) else "; is it running? start it with: logmq serve"
+            return ExitCode.UNREACHABLE, f"{error}{hint}; {_ADDRESS_HINT}"
         case ConnectionLost() | TimedOut():
             return ExitCode.UNREACHABLE, str(error)
         case ProtocolViolation():

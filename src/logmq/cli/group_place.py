@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 
 from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.settings import TIMEOUT_S
 from logmq.api.tasks import Changes, Tasks
@@ -24,7 +25,8 @@ from logmq.client.replies import Message
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError
 
-_CLIENT_ID = "logmq-consume"
+_PROGRAM = "logmq-consume"
+"""The start of the client id, by which these commands recognise each other."""
 _LEAVE_S = 3.0
 
 Stream = MessageStream | RecordStream
@@ -104,7 +106,7 @@ class Follower:
         self._group = group
         self._topic = topic
         self._changes = Changes()
-        self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, _CLIENT_ID)
+        self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, f"{_PROGRAM}@{process_name()}")
         self._tasks = Tasks()
         self._ended: LogMQError | None = None
         """Why this is no longer a member."""
@@ -177,7 +179,7 @@ class Follower:
         async with connect(self._server) as connection:
             with suppress(ServerError):  # the group is new, or may not be seen
                 members = (await connection.group(self._group)).members
-        if any(member.client_id != _CLIENT_ID for member in members):
+        if any(not member.client_id.startswith(_PROGRAM) for member in members):
             reason = f"group {self._group!r} has active members from other programs; stop them or use another group"
             raise ServerError("GROUP_HAS_MEMBERS", reason)
 

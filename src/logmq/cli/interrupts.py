@@ -1,14 +1,21 @@
-"""Makes Ctrl-C work while an event loop is running."""
+"""Makes Ctrl-C and SIGTERM work while an event loop is running."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
 import socket
+import sys
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
+from logmq.errors import LogMQError
+
 T = TypeVar("T")
+
+_FINISH_S = 3.0
+_CLEAN_UP_S = 10
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
@@ -18,6 +25,43 @@ def run(work: Coroutine[Any, Any, T]) -> T:
     would not notice it until something else wakes the loop. `signal.set_wakeup_fd` exists for this case.
     """
     return asyncio.run(_woken_by_signals(work))
+
+
+def run_until_terminated(work: Coroutine[Any, Any, None]) -> None:
+    """As `run`, but SIGTERM cancels the work too. The signal then ends the process, after ten seconds at the latest."""
+    if sys.platform == "win32" or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
+        run(work)
+        return
+
+    async def terminable() -> None:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        assert task is not None
+
+        def on_signal(*_: object) -> None:  # not the loop's kind of handler, since a write may block the loop for good
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            signal.signal(signal.SIGALRM, lambda *_: signal.raise_signal(signal.SIGTERM))
+            signal.alarm(_CLEAN_UP_S)
+            loop.call_soon_threadsafe(task.cancel)
+
+        signal.signal(signal.SIGTERM, on_signal)
+        try:
+            await work
+        finally:
+            if signal.signal(signal.SIGTERM, signal.SIG_DFL) is not on_signal:
+                signal.raise_signal(signal.SIGTERM)
+
+    run(terminable())
+
+
+async def finish(step: Coroutine[Any, Any, None]) -> None:
+    """Await a step that is given three more seconds if the caller is cancelled."""
+    task = asyncio.create_task(step)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with suppress(LogMQError, TimeoutError):
+            await asyncio.wait_for(task, _FINISH_S)
+        raise
 
 
 async def _woken_by_signals(work: Coroutine[Any, Any, T]) -> T:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 
@@ -15,10 +15,11 @@ from logmq.cli.broker_options import Target, server_option, target_argument
 from logmq.cli.decoding import Decoding, decoding_of
 from logmq.cli.formats import Rendering, rendering_of
 from logmq.cli.group_place import GroupPosition, Stream
-from logmq.cli.interrupts import run
+from logmq.cli.interrupts import finish, run, run_until_terminated
 from logmq.cli.messages import Messages, RawRecord, Stage, grep
 from logmq.cli.options import CountParameter, Position, Quantity, Separator, parse_seconds
-from logmq.cli.source import MessageSource, ReadSpan, from_http
+from logmq.cli.source import Batch, MessageSource, ReadSpan, from_http
+from logmq.cli.standard_output import while_output_is_read, write_all
 from logmq.cli.terminal import progress
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, connect
@@ -119,7 +120,7 @@ def consume(
     printer = Printer(rendering, decoding, stages, count)
     gc.set_threshold(_GARBAGE_THRESHOLD)
     span = ReadSpan(start, end, CONNECT_TIMEOUT_S if retry_ms is None else retry_ms / 1000)
-    run(_consume(stream, span, printer, group, whole_topic=target.index is None))
+    run_until_terminated(_consume(stream, span, printer, group, whole_topic=target.index is None))
 
 
 async def _newest(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:
@@ -195,6 +196,12 @@ async def _with_records(stream: Stream, printer: Printer, *, is_plain: bool) -> 
     return RecordStream(*start, stream.count, stream.follows, stream.timeout_s, by_broker)
 
 
+async def _next_of(batches: AsyncIterator[Batch]) -> Batch | None:
+    """The next messages; None at the end. Raises: BrokenPipeError: nobody would read them."""
+    async with while_output_is_read():
+        return await anext(batches, None)
+
+
 @dataclass(frozen=True, slots=True)
 class Printer:
     """Prints what the stages leave of the messages, at most `count` of them."""
@@ -210,24 +217,20 @@ class Printer:
         shows = not source.streams[0].follows and not sys.stdout.isatty()
         left, reached = self.count, dict[int, int]()
         sys.stdout.buffer.write(self.rendering.head)
-        if left == 0:
-            return
         with progress(f"from {source.streams[0].topic}", source.length(), enabled=shows) as shown:
             async with aclosing(source.batches()) as batches:
-                async for partition, received in batches:
+                while left != 0 and (batch := await _next_of(batches)) is not None:
+                    partition, received = batch
                     printed, last = await self._chosen(received, left)
                     if printed:
-                        sys.stdout.buffer.write(self.rendering.render(partition, printed))
-                        sys.stdout.buffer.flush()  # messages that arrived together are passed on at once
+                        write_all(self.rendering.render(partition, printed))
                     if place is not None and isinstance(last, Message):
-                        await place.commit_after(partition, last)
+                        await finish(place.commit_after(partition, last))
                     elif place is not None:
-                        await place.commit(partition, last.next_offset)
+                        await finish(place.commit(partition, last.next_offset))
                     shown.advance(last.next_offset - reached.get(partition, received[0].offset), len(received))
                     reached[partition] = last.next_offset
                     left = None if left is None else left - len(printed)
-                    if left == 0:
-                        return
 
     async def _chosen(self, received: Messages, left: int | None) -> tuple[Messages, Message | RawRecord]:
         """The messages to print, `left` at most, and the last one that was looked at, as it was received."""

@@ -16,6 +16,7 @@ import click
 
 from logmq.api.asynchronous import AsyncClient
 from logmq.api.asynchronous_jobs import AsyncJob, AsyncWorker
+from logmq.api.settings import TIMEOUT_S
 from logmq.api.tasks import Changes, Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
@@ -114,7 +115,7 @@ def work(
 
     async def serve() -> ExitCode:
         async with (
-            AsyncClient(server) as log,
+            AsyncClient(server, timeout=TIMEOUT_S) as log,
             log.worker(group, [topic], lock_time=_seconds(lock_ms), name=name) as worker,
         ):
             with closing(JobCommand(command, options.limit_s)) as job_command:

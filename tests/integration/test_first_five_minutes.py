@@ -68,7 +68,7 @@ def test_the_command_line_goes_the_same_way(tmp_path: Path) -> None:
         assert shell("logmq produce orders zeroth", tmp_path, server) == "0\n"
         shell("logmq produce orders < lines", tmp_path, server)
         assert shell("logmq consume orders", tmp_path, server) == "zeroth\nfirst\nsecond\nthird\n"
-        messages = shell("logmq consume orders --from 10 --count 2 --format json", tmp_path, server).splitlines()
+        messages = shell("logmq consume orders --from 1 --count 2 --format json", tmp_path, server).splitlines()
         assert [json.loads(line)["value"] for line in messages] == ["first", "second"]
         topics = json.loads(shell("logmq topic list --format json", tmp_path, server))
         assert "orders" in json.dumps(topics)
@@ -137,8 +137,8 @@ def test_the_readmes_commands_work(tmp_path: Path) -> None:
             if "--follow" in command or "logmq verify" in command:
                 continue
             shell(command, tmp_path, {"LOGMQ_SERVER": f"127.0.0.1:{broker.port}"})
-        (last,) = broker.ask(b"CONSUME orders 0")
-        assert last == b"MESSAGE 0 11 first order"
+        (last,) = broker.ask(b"CONSUME events 0")
+        assert last == b"MESSAGE 0 11 first event"
     for command in commands:
         if "logmq verify" in command:
             shell(command, tmp_path)

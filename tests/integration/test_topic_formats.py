@@ -62,12 +62,13 @@ def by_http(broker: Broker, topic: str, **fields: object) -> httpx.Response:
 
 FIRST_MESSAGES: dict[str, tuple[Callable[[Broker, str], object], str]] = {
     "text": (lambda broker, topic: ask(broker, f"PRODUCE {topic} v"), "plain"),
-    "http value": (by_http, "plain"),
+    "http value": (by_http, "batch"),
     "http key": (lambda broker, topic: by_http(broker, topic, key="k"), "batch"),
-    "kafka value": (by_kafka, "plain"),
+    "kafka value": (by_kafka, "batch"),
     "kafka key": (lambda broker, topic: by_kafka(broker, topic, key="k"), "batch"),
     "kafka headers": (lambda broker, topic: by_kafka(broker, topic, headers={"a": "b"}), "batch"),
     "kafka transaction": (lambda broker, topic: by_kafka(broker, topic, transactional=True), "batch"),
+    "command line": (lambda _, topic: logmq("produce", topic, "v"), "batch"),
     "embedded key": (lambda broker, topic: broker.append(topic, "v", key="k"), "batch"),
 }
 
@@ -93,6 +94,18 @@ def test_a_format_that_is_decided_stays(logmq_broker: Broker, topic: str, comman
     assert ask(logmq_broker, f"ALTER {topic} cleanup.policy=compact")[0].endswith(f"logmq topic convert {topic}")
     assert logmq("topic", "convert", topic) == 0
     assert by_http(logmq_broker, topic, key="k").is_success
+
+
+@pytest.mark.parametrize("first", ["v", "", " two\nlines\r", "x" * 5000])
+def test_logmq_produce_creates_topics_that_take_keys(logmq_broker: Broker, topic: str, first: str) -> None:
+    """Also from a file. A topic that PRODUCE has created stays plain."""
+    assert logmq("produce", topic, first) == logmq("produce", topic, "later", "--key", "k", "--delay", "1h") == 0
+    assert [(one.offset, one.payload) for one in logmq_broker.read(topic)] == [(0, first.encode()), (1, b"later")]
+    assert logmq("produce", f"{topic}-file", "--file", __file__, "--format", "raw") == 0
+    assert [one.offset for one in logmq_broker.read(f"{topic}-file", count=3)] == [0, 1, 2]
+    ask(logmq_broker, f"PRODUCE {topic}-plain a")
+    assert logmq("produce", f"{topic}-plain", first) == 0
+    assert [one.offset for one in logmq_broker.read(f"{topic}-plain")] == [0, 5]
 
 
 def test_two_first_messages_at_once_are_stored_or_refused_whole(logmq_broker: Broker, topic: str) -> None:

@@ -67,6 +67,10 @@ class Client:
         """
         return self._run(self._connection.produce(topic, payload, partition=partition))
 
+    def send(self, topic: str, payload: Payload, *, partition: int = 0) -> int:
+        """Store one message as `produce` does, except that a new topic gets the `batch` format instead of `plain`."""
+        return self._run(self._connection.send(topic, payload, partition=partition))
+
     def produce_many(self, topic: str, payloads: Iterable[Payload], *, partition: int = 0) -> list[int]:
         """Store `payloads` in order with pipelined requests, and return their offsets once all are durable.
 

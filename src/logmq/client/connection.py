@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
+from logmq.arguments import payload_bytes
 from logmq.client import requests
 from logmq.client.address import Address, parse_address
 from logmq.client.errors import ProduceError, ServerError
@@ -111,7 +112,20 @@ class Connection:
         `payload` is bytes, or text that is stored as UTF-8. If the broker's `sync` is `always`, the message survives a
         power cut once this returns.
         """
-        request = requests.produce(topic, partition, [payload])
+        return await self._store(requests.produce(topic, partition, [payload]))
+
+    async def send(self, topic: str, payload: Payload, *, partition: int = 0) -> int:
+        """Store one message as `produce` does, except that a new topic gets the `batch` format instead of `plain`."""
+        value = payload_bytes(payload, "payload")
+        if not requests.is_short_line(value):  # a broker without SEND would run the payload's lines as commands
+            try:
+                await self._ask(requests.EMPTY_SEND, Ok)
+            except ServerError as error:
+                if error.code == "UNKNOWN_COMMAND":
+                    raise
+        return await self._store(requests.send(topic, partition, value))
+
+    async def _store(self, request: bytes) -> int:
         offset = (await self._ask(request, Ok)).offset
         if offset is None:
             raise unexpected(Ok(None))

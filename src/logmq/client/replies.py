@@ -320,7 +320,7 @@ def _line(line: bytes) -> Reply:
 
 
 def _ok(words: list[str]) -> Reply:
-    return Ok(int(words[1]) if len(words) > 1 else None)
+    return Ok(int(words[1].rpartition("-")[2]) if len(words) > 1 else None)  # SEND answers with <partition>-<offset>
 
 
 def _offset(words: list[str]) -> Reply:

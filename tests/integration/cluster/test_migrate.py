@@ -88,8 +88,9 @@ def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
         stored_queue.fill(broker)
         produce(broker, 0, 500)
         assert consume(broker, 200) == list(range(200))
-        assert logmq("produce", "--server", address(broker), "lines", "hello") == (0, "0\n")
-        assert logmq("produce", "--server", address(broker), "converted", "old")[0] == 0
+        for topic, message in (("lines", "hello"), ("converted", "old")):
+            assert logmq("topic", "create", "--server", address(broker), topic, "--stored-as", "plain")[0] == 0
+            assert logmq("produce", "--server", address(broker), topic, message) == (0, "0\n")
         assert logmq("topic", "convert", "--server", address(broker), "converted")[0] == 0
         code, printed = place.migrate("to-cluster")
         assert (code, "in use" in printed) == (1, True)

@@ -62,5 +62,5 @@ def test_the_examples_work_in_order(
         printed = run_line(line, capfd, monkeypatch)
         assert shown is None or printed == shown, line
     (exported,) = re.findall(r'^\{"_partition".*', DOCS.read_text(), re.MULTILINE)
-    timeless = [re.sub('"_time":".*?"', "", each) for each in (exported, Path("sales.jsonl").read_text())]
+    timeless = [re.sub('"_time":".*?"', "", each) for each in (exported, Path("deals.jsonl").read_text())]
     assert timeless[0] in timeless[1]

@@ -46,9 +46,9 @@ def test_bytes_that_are_no_text_arrive_as_they_were_typed(broker: ScriptedBroker
 
 
 def test_the_partition_stands_behind_the_topic(broker: ScriptedBroker) -> None:
-    """`orders/2` is partition 2 of orders, as in the text protocol."""
+    """`orders/2` is partition 2 of orders, as in the text protocol. A broker that does not know SEND gets PRODUCE."""
     assert logmq("produce", "t/2", "x") == 0
-    assert broker.lines == [b"PRODUCE t/2 x"]
+    assert broker.lines == [b"SEND t/2 -- x", b"PRODUCE t/2 x"]
 
 
 def test_each_line_of_standard_input_is_a_message(

@@ -21,7 +21,8 @@ from logmq.cli.options import CountParameter, MessageFormat, NameAndValue, OneOf
 from logmq.cli.terminal import ProgressListener, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.client.errors import ProduceError
+from logmq.client.errors import ProduceError, ServerError
+from logmq.errors import RequestError
 from logmq.model import TopicPartition
 
 _FORMATS = {
@@ -252,7 +253,10 @@ class ProduceJob:
             raise UnusableInput(f"{message!r} is not JSON; {hint}")
         if self.recipe.is_plain:
             with Client(self.server) as client:
-                click.echo(client.produce(self.target.topic, value, partition=self.target.index))
+                (offset,) = self._send_first(client, value) or [
+                    client.produce(self.target.topic, value, partition=self.target.index)
+                ]
+                click.echo(offset)
         else:
             with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet) as sender:
                 for place in sender.send([1], [value]):
@@ -307,10 +311,11 @@ class ProduceJob:
         count, first, last = 0, None, None
         with Client(self.server) as client:
             for size, _, lines in runs:
+                stored = self._send_first(client, lines[0]) if lines and not count else []
                 try:
-                    stored = client.produce_many(self.target.topic, lines, partition=self.target.index)
+                    stored += client.produce_many(self.target.topic, lines[len(stored) :], partition=self.target.index)
                 except ProduceError as error:
-                    _report(error, count)
+                    _report(error, count + len(stored))
                     raise SystemExit(1) from None
                 if self.prints_offsets and stored:
                     click.echo("\n".join(map(str, stored)))
@@ -321,6 +326,18 @@ class ProduceJob:
                 shown.advance(size, len(lines))
         where = f", offsets {first} to {last}" if count > 1 else f", offset {first}" if count else ""
         return f"{_messages(count)} stored in {self.target}{where}"
+
+    def _send_first(self, client: Client, value: bytes) -> list[int]:
+        """Store the first message with SEND, so that a new topic can also take keys. Returns its offset.
+
+        Returns nothing if it is refused or the broker is too old for SEND. PRODUCE then stores it, or says why not.
+        """
+        try:
+            return [client.send(self.target.topic, value, partition=self.target.index)]
+        except ServerError as error:
+            if error.code != "UNKNOWN_COMMAND" and not isinstance(error, RequestError):
+                raise
+            return []
 
     def _store_records(self, runs: Iterator[LineChunk], shown: ProgressListener) -> str:
         """Store all other messages; returns a summary."""

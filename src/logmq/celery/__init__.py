@@ -6,10 +6,12 @@ Importing this package teaches kombu the two URL schemes. An entry point does th
 module must stay light. docs/adr/0017-celery.md has the reasons for the design.
 
     transport.py, channel.py   kombu's interface
-    durable.py                 queues of tasks; consuming.py takes their jobs, up to the prefetch count
-    temporary.py               queues that belong to one process: control commands, replies and events
+    durable.py                 queues of tasks; consuming.py takes their jobs, and expiry.py deletes unused ones
+    temporary.py               queues that belong to one process: control commands, replies, events and broadcasts
     publishing.py              routes messages to topics; bindings.py is the table that it uses
-    revocations.py             remembers revoked tasks until they are due
+    revocations.py             remembers revoked tasks
+    worker.py                  hooks in Celery's worker; starting.py makes a task wait for its acknowledgement
+    celery_state.py            what the other modules need to know of Celery, which may not be installed
     messages.py                kombu's messages as records
     backend.py                 results; waiting.py waits for them, and chords.py counts the parts of chords
     following.py               a thread that reads a topic through outages

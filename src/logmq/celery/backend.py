@@ -15,6 +15,7 @@ from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, TimeoutError
 from celery.result import GroupResult, allow_join_result
 from kombu.utils.encoding import ensure_bytes
+from kombu.utils.functional import maybe_list
 
 import logmq
 import logmq.celery.worker
@@ -22,6 +23,7 @@ from logmq.celery.chords import Chord
 from logmq.celery.errors import ConnectionFailed, kombu_error, translating_errors
 from logmq.celery.namespace import Namespace, Url, end_offsets
 from logmq.celery.publishing import deduplicating
+from logmq.celery.revocations import end_revocation
 from logmq.celery.waiting import Arrivals, ResultWatcher
 from logmq.config.quantities import parse_duration
 
@@ -115,6 +117,12 @@ class Backend(KeyValueStoreBackend):
     def delete(self, key: bytes) -> None:
         """Remove a key."""
         self.set(key, None)
+
+    def _forget(self, task_id: str) -> None:
+        """If LogMQ is the broker too, the id of a revoked task can then be used again."""
+        super()._forget(task_id)
+        if str(maybe_list(self.app.conf.broker_write_url or "")[0]).startswith(("logmq://", "logmqs://")):
+            translating_errors(end_revocation)(self.app.connection_for_write().transport.namespace, task_id)
 
     @translating_errors
     def _look_up(self, key: bytes) -> logmq.Record[bytes] | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,10 +19,18 @@ from logmq.celery.bindings import EXCHANGE_TYPES, TEMPORARY, Binding, Bindings
 from logmq.celery.consuming import JobTaker
 from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import ConnectionFailed, translating_errors
-from logmq.celery.messages import Outgoing, incoming
+from logmq.celery.expiry import QueueExpiry
+from logmq.celery.messages import Outgoing
 from logmq.celery.publishing import Publisher
-from logmq.celery.revocations import tell_worker
-from logmq.celery.temporary import TemporaryQueue, TemporaryQueues, is_temporary
+from logmq.celery.revocations import Verdict, tell_worker
+from logmq.celery.temporary import (
+    Broadcasts,
+    Delivery,
+    TemporaryQueue,
+    TemporaryQueues,
+    carries_commands_or_events,
+    is_temporary,
+)
 
 if TYPE_CHECKING:
     from logmq.celery.transport import Transport
@@ -31,7 +40,9 @@ class _Consumer(NamedTuple):
     queue: str
     callback: Callable[[kombu.Message], object]
     no_ack: bool
+    is_durable: bool
     temporary: TemporaryQueue | None
+    """The queue itself, or the broadcasts of a durable one."""
 
 
 class Channel(base.StdChannel):
@@ -50,7 +61,7 @@ class Channel(base.StdChannel):
         self._taker: JobTaker | None = None
         self._tags = itertools.count(1)
         self._jobs: dict[int, logmq.Job[bytes]] = {}
-        self._records: dict[int, tuple[TemporaryQueue, logmq.Record[bytes]]] = {}
+        self._records: dict[int, Delivery] = {}
         """Both have the messages that await an acknowledgement, by their delivery tags."""
 
     @property
@@ -64,6 +75,14 @@ class Channel(base.StdChannel):
     @property
     def _temporary(self) -> TemporaryQueues:
         return self._transport.namespace.shared(TemporaryQueues)
+
+    @property
+    def _broadcasts(self) -> Broadcasts:
+        return self._transport.namespace.shared(Broadcasts)
+
+    @property
+    def _expiry(self) -> QueueExpiry:
+        return self._transport.namespace.shared(QueueExpiry)
 
     def close(self) -> None:
         """Cancel all consumers, and give back the messages that were not acknowledged."""
@@ -91,49 +110,77 @@ class Channel(base.StdChannel):
         """Remove the bindings of an exchange."""
         self._bindings.remove(exchange=exchange)
 
+    def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
+        """Turn options such as `expires` into arguments such as `x-expires`, which are in milliseconds."""
+        return base.to_rabbitmq_queue_arguments(arguments, **options)
+
     @translating_errors
     def queue_declare(
-        self, queue: str = "", passive: bool = False, exclusive: bool = False, auto_delete: bool = False, **_: Any
+        self,
+        queue: str = "",
+        passive: bool = False,
+        exclusive: bool = False,
+        auto_delete: bool = False,
+        arguments: dict[str, Any] | None = None,
+        **_: Any,
     ) -> queue_declare_ok_t:
         """Create a queue unless `passive` is true. Returns its name, its ready messages and its consumers."""
         name = queue or f"amq.gen-{uuid.uuid4()}"
-        if passive and name not in self._temporary:
-            if not self._durable.exists(name):
-                raise ChannelError(f"NOT_FOUND - no queue {name!r}", (50, 10), "Channel.queue_declare", 404)
-        elif passive or is_temporary(name, exclusive=exclusive, auto_delete=auto_delete):
-            return queue_declare_ok_t(name, len(self._temporary.declare(name).ready), 0)
+        expires_ms, ttl_ms = _milliseconds(arguments, "x-expires"), _milliseconds(arguments, "x-message-ttl")
+        if name in self._temporary if passive else is_temporary(name, exclusive=exclusive, auto_delete=auto_delete):
+            temporary = self._temporary.declare(name)
+            if not (passive or carries_commands_or_events(name)):  # their few seconds would not survive clock skew
+                temporary.message_ttl_ms = ttl_ms
+            return queue_declare_ok_t(name, len(temporary.ready), 0)
+        self._expiry.sweep()
+        if not passive:
+            self._expiry.declare(name, expires_ms / 1000)
+            self._durable.message_ttls_ms[self._transport.namespace.topic("queue", name).name] = ttl_ms
+        elif not self._durable.exists(name):
+            raise ChannelError(f"NOT_FOUND - no queue {name!r}", (50, 10), "Channel.queue_declare", 404)
         return queue_declare_ok_t(name, *self._durable.declare(name))
 
     @translating_errors
     def queue_bind(self, queue: str, exchange: str, routing_key: str = "", **_: Any) -> None:
         """Send the matching messages of an exchange to a queue."""
         exchange_type = self._bindings.exchange_types.get(exchange, "direct")
-        if (temporary := self._temporary.get(queue)) is None:
-            self._bindings.add(Binding(exchange, routing_key or "", queue), exchange_type)
+        binding, temporary = Binding(exchange, routing_key or "", queue), self._temporary.get(queue)
+        if temporary is None and exchange_type == "fanout" and not self._shares_fanout(binding):
+            temporary = self._broadcasts.declare(queue)
+        if temporary is None:
+            self._bindings.add(binding, exchange_type)
         else:
-            temporary.bind(exchange, exchange_type, routing_key or "")
+            temporary.bind(exchange, exchange_type, binding.routing_key)
             self._bindings.add(Binding(exchange, "", TEMPORARY), exchange_type)
+
+    def _shares_fanout(self, binding: Binding) -> bool:
+        """Whether each message goes to only one consumer of the queue. A stored binding says so until it is removed."""
+        return bool(self._transport.options.get("shared_fanout_queues")) or binding in self._bindings.rows()
 
     @translating_errors
     def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: Any) -> None:
         """Undo `queue_bind`."""
-        if (temporary := self._temporary.get(queue)) is None:
-            self._bindings.remove(exchange=exchange, routing_key=routing_key or "", queue=queue)
-        else:
+        if (temporary := self._temporary_part(queue)) is not None:
             temporary.unbind(exchange, self._bindings.exchange_types.get(exchange, "direct"), routing_key or "")
+        if queue not in self._temporary:
+            self._bindings.remove(exchange=exchange, routing_key=routing_key or "", queue=queue)
 
     @translating_errors
     def queue_purge(self, queue: str, **_: Any) -> int:
         """Remove all messages that no worker has taken, including delayed ones. Returns their number."""
-        if (temporary := self._temporary.get(queue)) is None:
-            return self._durable.purge(queue)
-        return len(list(iter(temporary.pop, None)))
+        count = 0 if (temporary := self._temporary_part(queue)) is None else len(list(iter(temporary.pop, None)))
+        return count if queue in self._temporary else count + self._durable.purge(queue)
 
     @translating_errors
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
         """Delete a queue with its messages and bindings, if it meets the given conditions."""
         if self._temporary.pop(queue, None) is None and self._durable.delete(queue, if_unused, if_empty):
+            self._broadcasts.pop(queue, None)
             self._bindings.remove(queue=queue)
+            self._expiry.remove(queue)
+
+    def _temporary_part(self, queue: str) -> TemporaryQueue | None:
+        return self._temporary.get(queue) or self._broadcasts.get(queue)
 
     # -- publishing --------------------------------------------------------------------------------------------------
 
@@ -170,13 +217,15 @@ class Channel(base.StdChannel):
         self, queue: str, no_ack: bool, callback: Callable[[kombu.Message], object], consumer_tag: str, **_: Any
     ) -> str:
         """Pass the messages of a queue to `callback` whenever the connection delivers messages."""
-        consumer = _Consumer(queue, callback, no_ack, self._temporary.get(queue))
-        ring = self._transport.doorbell.ring
-        if consumer.temporary is None:
+        is_durable = queue not in self._temporary
+        temporary = self._broadcasts.for_consumer(queue) if is_durable else self._temporary[queue]
+        consumer = _Consumer(queue, callback, no_ack, is_durable, temporary)
+        if is_durable:
             self._by_topic[self._durable.ensure(queue).name] = consumer
             self._job_taker().set_topics(list(self._by_topic))
-        else:
-            consumer.temporary.add_consumer(ring)
+            self._expiry.count_consumer(queue, 1)
+        if temporary is not None:
+            temporary.add_consumer(self._transport.doorbell.ring)
         self._consumers[consumer_tag] = consumer
         return consumer_tag
 
@@ -184,20 +233,26 @@ class Channel(base.StdChannel):
         """Stop a consumer. A temporary queue is deleted with its last one."""
         if (consumer := self._consumers.pop(consumer_tag, None)) is None:
             return
-        if consumer.temporary is None:
+        if consumer.is_durable:
             self._by_topic = {topic: one for topic, one in self._by_topic.items() if one is not consumer}
             self._job_taker().set_topics(list(self._by_topic))
-        else:
+            self._expiry.count_consumer(consumer.queue, -1)
+        if consumer.temporary is not None:
             consumer.temporary.remove_consumer(self._transport.doorbell.ring)
-            if not consumer.temporary.consumers and self._temporary.get(consumer.queue) is consumer.temporary:
+            if not (consumer.is_durable or consumer.temporary.consumers) and (
+                self._temporary.get(consumer.queue) is consumer.temporary
+            ):
                 del self._temporary[consumer.queue]
 
     @translating_errors
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> kombu.Message | None:
         """The next message of a queue, or None if there is none now."""
-        if (temporary := self._temporary.get(queue)) is not None:
-            record = temporary.pop()
-            return None if record is None else self._record_message(temporary, record, no_ack=no_ack)
+        if (temporary := self._temporary_part(queue)) is not None and (delivery := temporary.pop()) is not None:
+            return self._record_message(delivery, no_ack=no_ack)
+        if queue in self._temporary:
+            return None
+        self._expiry.sweep()
+        self._expiry.use(queue)
         taken = self._job_taker().take_one(self._durable.ensure(queue).name)
         return None if taken is None else self._job_message(*taken, no_ack=no_ack)
 
@@ -221,7 +276,7 @@ class Channel(base.StdChannel):
         if (job := self._jobs.pop(delivery_tag, None)) is not None:
             self._job_taker().reject(job, requeue=requeue)
         elif (delivered := self._records.pop(delivery_tag, None)) is not None and requeue:
-            delivered[0].requeue(delivered[1])
+            delivered.queue.requeue(delivered.record)
 
     def basic_recover(self, requeue: bool = False) -> None:
         """Put all messages that await an acknowledgement back into their queues."""
@@ -233,8 +288,8 @@ class Channel(base.StdChannel):
         for consumer in list(self._consumers.values()):
             if (queue := consumer.temporary) is None:
                 continue
-            if (record := queue.pop_nowait()) is not None:
-                consumer.callback(self._record_message(queue, record, no_ack=consumer.no_ack))
+            if (delivery := queue.pop_nowait()) is not None:
+                consumer.callback(self._record_message(delivery, no_ack=consumer.no_ack))
                 return True
             if queue.failure is not None:
                 raise ConnectionFailed(str(queue.failure)) from queue.failure
@@ -255,10 +310,9 @@ class Channel(base.StdChannel):
         return self._taker
 
     def _job_message(
-        self, job: logmq.Job[bytes], message: kombu.Message, is_revoked: bool, *, no_ack: bool
+        self, job: logmq.Job[bytes], message: kombu.Message, verdict: Verdict, *, no_ack: bool
     ) -> kombu.Message:
-        if is_revoked:
-            tell_worker(message)
+        tell_worker(message, verdict)
         message.channel, message.delivery_tag = self, next(self._tags)
         if no_ack:
             self._job_taker().done(job)
@@ -266,9 +320,18 @@ class Channel(base.StdChannel):
             self._jobs[message.delivery_tag] = job
         return message
 
-    def _record_message(self, queue: TemporaryQueue, record: logmq.Record[bytes], *, no_ack: bool) -> kombu.Message:
-        message = incoming(record.value, record.headers, redelivered=False)
+    def _record_message(self, delivery: Delivery, *, no_ack: bool) -> kombu.Message:
+        message = delivery.message
         message.channel, message.delivery_tag = self, next(self._tags)
         if not no_ack:
-            self._records[message.delivery_tag] = queue, record
+            self._records[message.delivery_tag] = delivery
         return message
+
+
+def _milliseconds(arguments: dict[str, Any] | None, name: str) -> float:
+    """A limit among the arguments of a queue; infinite if there is none. Raises: ValueError, TypeError."""
+    if (value := (arguments or {}).get(name)) is None:
+        return math.inf
+    if not float(value) >= 0:
+        raise ValueError(f"the queue argument {name} must be 0 or more milliseconds, not {value!r}")
+    return float(value)

@@ -7,6 +7,7 @@ ones. Locks outlive a restart of the broker, so the thread just tries again.
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections import deque
@@ -20,11 +21,13 @@ import kombu
 import logmq
 from logmq.celery.bindings import Bindings
 from logmq.celery.celery_state import waiting_task_count
+from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import RETRY_PAUSE_S, TASK_PATIENCE_S, ConnectionFailed
+from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
-from logmq.celery.messages import incoming, start_now
+from logmq.celery.messages import has_expired, incoming, start_now
 from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace
-from logmq.celery.revocations import was_revoked
+from logmq.celery.revocations import Revocations, Verdict
 
 _log = logging.getLogger(__name__)
 
@@ -40,7 +43,7 @@ class Taken(NamedTuple):
 
     job: logmq.Job[bytes]
     message: kombu.Message
-    is_revoked: bool
+    verdict: Verdict
 
 
 class JobTaker:
@@ -82,10 +85,11 @@ class JobTaker:
     def pop(self) -> Taken | None:
         """The next job to deliver. Raises: ConnectionFailed, if the broker has refused to hand out more."""
         with self._changed:
-            if self._ready:
+            while self._ready:
                 if len(self._ready) >= _READY_MAX:
                     self._changed.notify()
-                return self._ready.popleft()
+                if not self._discard_if_obsolete(taken := self._ready.popleft()):
+                    return taken
         if self._failure is not None:
             raise ConnectionFailed(str(self._failure)) from self._failure
         return None
@@ -94,11 +98,24 @@ class JobTaker:
         """Take a job that is ready now, regardless of the prefetch count."""
         take = partial(self._worker.take, 1, timeout=0, topics=[topic])
         was_interrupted, self._was_interrupted = self._was_interrupted, False
-        for job in take() or (take() if was_interrupted else []):  # an unused interruption ends the next take
+        jobs = take() or (take() if was_interrupted else [])  # an unused interruption ends the next take
+        while jobs:
             with self._changed:
                 self._held_count += 1
-            return self._taken(job)
+            if not self._discard_if_obsolete(taken := self._taken(jobs[0])):
+                return taken
+            jobs = take()
         return None
+
+    def _discard_if_obsolete(self, taken: Taken) -> bool:
+        job, message, verdict = taken
+        ttl_ms = self._namespace.shared(DurableQueues).message_ttls_ms.get(job.topic, math.inf)
+        if verdict is Verdict.FORGOTTEN or has_expired(message, _ready_since_ms(job), ttl_ms):
+            why = "was revoked" if verdict is Verdict.FORGOTTEN else "has expired"
+            _log.info("discarding message %s of topic %s, which %s", job.id, job.topic, why)
+            self.done(job)
+            return True
+        return False
 
     def done(self, job: logmq.Job[bytes]) -> None:
         """Acknowledge a job in the background."""
@@ -180,6 +197,7 @@ class JobTaker:
 
     def _take(self, count: int, topics: list[str]) -> None:
         self._namespace.shared(Bindings).check_for_loss()
+        self._namespace.shared(QueueExpiry).sweep()
         jobs = self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
         try:
             taken = [self._taken(job) for job in jobs]
@@ -198,7 +216,7 @@ class JobTaker:
         message = incoming(job.value, headers, redelivered=job.attempt > 1)
         if _DUE in headers:
             start_now(message)
-        return Taken(job, message, was_revoked(self._namespace, message))
+        return Taken(job, message, self._namespace.shared(Revocations).verdict(message, job.timestamp_ms or 0))
 
     def _add(self, taken: list[Taken]) -> None:
         for one in taken:
@@ -208,6 +226,11 @@ class JobTaker:
                 self._held_count -= 1
                 with suppress(logmq.ClientClosed):
                     one.job.release(wait=False)
+
+
+def _ready_since_ms(job: logmq.Job[bytes]) -> int | None:
+    due = job.headers.get(_DUE) or ""
+    return int(due) if due.isdecimal() else job.timestamp_ms
 
 
 def _was_confirmed(job: logmq.Job[bytes]) -> bool:

@@ -25,6 +25,8 @@ class DurableQueues:
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
         self._declared: set[str] = set()
+        self.message_ttls_ms: dict[str, float] = {}
+        """By topic, the `message_ttl` with which this process has declared its queue."""
         namespace.on_loss.append(self._declare_again)
 
     def __contains__(self, name: str) -> bool:
@@ -34,6 +36,10 @@ class DurableQueues:
     def exists(self, name: str) -> bool:
         """Whether the broker has the queue."""
         return self._info(name) is not None
+
+    def has_workers(self, name: str) -> bool:
+        """Whether any worker holds jobs of the queue, or waits for one."""
+        return (info := self._info(name)) is not None and bool(info.workers)
 
     def declare(self, name: str) -> tuple[int, int]:
         """Create the queue if it is missing. Returns the numbers of its ready jobs and of its workers."""
@@ -70,11 +76,15 @@ class DurableQueues:
         info = self._info(name)
         if info and ((if_unused and info.workers) or (if_empty and (info.ready or info.delayed or info.running))):
             return False
-        self._declared.discard(name)
-        self._namespace.forget_topic(self._namespace.topic("queue", name).name)
+        self.forget(name)
         with _missing():
             self._namespace.log.delete_topic(self._namespace.topic("queue", name).name)
         return True
+
+    def forget(self, name: str) -> None:
+        """Note that a queue has been deleted, so that its next use creates it again."""
+        self._declared.discard(name)
+        self._namespace.forget_topic(self._namespace.topic("queue", name).name)
 
     def _queue(self, name: str) -> logmq.Queue[bytes]:
         return self._namespace.log.queue(self._namespace.name, self._namespace.topic("queue", name).name)

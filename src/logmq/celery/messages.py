@@ -5,6 +5,8 @@ The header `celery` has the rest as a JSON object: content type and encoding, he
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -62,6 +64,18 @@ def start_now(message: kombu.Message) -> None:
     """Keep a worker from holding a task that the broker handed out early, as after `move_time` in a test."""
     if _time_to_eta(message.headers) > _CLOCK_SKEW:
         message.headers["eta"] = datetime.now(UTC).isoformat()
+
+
+def has_expired(message: kombu.Message, since_ms: int | None, queue_ttl_ms: float) -> bool:
+    """Whether a message has waited for longer than its `expiration`, or than the `message_ttl` of its queue.
+
+    A task with `expires` has an expiration too, but is left to the worker, which gives it the state REVOKED.
+    """
+    ttl_ms = queue_ttl_ms
+    if "expiration" in message.properties and not message.headers.get("expires"):
+        with suppress(ValueError, TypeError):
+            ttl_ms = min(ttl_ms, float(message.properties["expiration"]))
+    return ttl_ms < math.inf and since_ms is not None and time.time() * 1000 > since_ms + ttl_ms
 
 
 def incoming(body: bytes | None, headers: Mapping[str, str | None], *, redelivered: bool) -> kombu.Message:

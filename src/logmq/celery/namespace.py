@@ -5,6 +5,7 @@ logmq://alice:secret@broker:8080/shop
 shop.queue.<queue>         the tasks of a queue, which the group `shop` works on
 shop.exchange.<exchange>   messages for temporary queues; `shop.exchange` is that of the default exchange
 shop.bindings              which queues are bound to which exchanges
+shop.leases                when unused queues expire
 shop.revoked               the ids of revoked tasks
 shop.results               results by task id
 shop.chords                the progress of chords

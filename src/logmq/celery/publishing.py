@@ -14,6 +14,7 @@ from contextvars import ContextVar
 import logmq
 from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
 from logmq.celery.durable import DurableQueues
+from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing
 from logmq.celery.namespace import Namespace
@@ -54,6 +55,7 @@ class Publisher:
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
         self._durable = namespace.shared(DurableQueues)
+        self._expiry = namespace.shared(QueueExpiry)
         self._transient: deque[tuple[bytes, dict[str, str], str, str]] = deque(maxlen=_TRANSIENT_MAX)
         self._changed = threading.Condition()
         self._is_sending = False
@@ -70,6 +72,7 @@ class Publisher:
             self._send_later(message.body, headers, exchange, routing_key)
             return
         self._namespace.shared(Bindings).check_for_loss()
+        self._expiry.sweep()
         if exchange.endswith(".pidbox"):
             store_revocation(self._namespace, message)
         if exchange:
@@ -103,6 +106,7 @@ class Publisher:
                 ensure_exchange_topic(self._namespace, "")
                 self._has_default_topic = True
             return self._namespace.topic("exchange"), queue
+        self._expiry.use(queue)
         return self._durable.ensure(queue), None
 
     def _send_later(self, body: bytes, headers: dict[str, str], exchange: str, routing_key: str) -> None:
@@ -129,6 +133,7 @@ class Publisher:
                 _log.warning("up to %d events or other transient messages were lost: %s", len(messages), error)
 
     def _send_all(self, messages: list[tuple[bytes, dict[str, str], str, str]]) -> None:
+        self._expiry.sweep()
         rows = self._namespace.shared(Bindings).rows()
         buffers: dict[str, logmq.Buffer[bytes]] = {}
         with ExitStack() as stack:

@@ -6,16 +6,21 @@ an exchange go to one topic. A queue is an offset in that topic, and skips the m
 
 from __future__ import annotations
 
+import math
 import re
 import threading
 from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from typing import NamedTuple
+
+import kombu
 
 import logmq
 from logmq.celery.bindings import matches
 from logmq.celery.following import Follower
+from logmq.celery.messages import has_expired, incoming
 from logmq.celery.namespace import Namespace, end_offsets
 
 _OF_ONE_PROCESS = re.compile(r"@|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -30,6 +35,11 @@ def is_temporary(name: str, *, exclusive: bool, auto_delete: bool) -> bool:
     queues that Celery declares for one process have a node name or a UUID in their names.
     """
     return exclusive or name.endswith(".pidbox") or (auto_delete and _OF_ONE_PROCESS.search(name) is not None)
+
+
+def carries_commands_or_events(name: str) -> bool:
+    """Whether Celery has declared a queue for its own messages."""
+    return name.endswith(".pidbox") or name.startswith("celeryev.")
 
 
 def ensure_exchange_topic(namespace: Namespace, exchange: str) -> logmq.TopicInfo:
@@ -65,14 +75,18 @@ class _Source:
         """Read until the queue has a message, or the topic has no more, unless a follower is reading already."""
         if self._follower is not None and not self._follower.is_stopped:
             return
-        with self._catching_up, self._unread() as subscription:
-            for records in subscription.batches():
-                self._add(records)
-                if self._queue.ready:
-                    break
+        with self._catching_up:
+            info = self._describe()
+            if (end_offsets(info), info.loss_epoch) == (self._offsets, self._loss_epoch):
+                return
+            with self._unread(info) as subscription:
+                for records in subscription.batches():
+                    self._add(records)
+                    if self._queue.ready:
+                        break
 
-    def _unread(self) -> logmq.Subscription[bytes]:
-        if (info := self._describe()).loss_epoch != self._loss_epoch:
+    def _unread(self, info: logmq.TopicInfo) -> logmq.Subscription[bytes]:
+        if info.loss_epoch != self._loss_epoch:
             since = self._topic.read(start=self._reached + timedelta(milliseconds=1))
             self._offsets, self._loss_epoch = end_offsets(info), info.loss_epoch
             return since
@@ -101,6 +115,14 @@ class _Source:
                 self._reached = records[-1].timestamp or self._reached
 
 
+class Delivery(NamedTuple):
+    """A message, and where it came from."""
+
+    queue: TemporaryQueue
+    record: logmq.Record[bytes]
+    message: kombu.Message
+
+
 class TemporaryQueue:
     """A queue that gets the messages sent after it was declared. It reads them only when a consumer asks."""
 
@@ -108,6 +130,7 @@ class TemporaryQueue:
         self.ready: deque[logmq.Record[bytes]] = deque()
         self.changed = threading.Condition()
         self.failure: Exception | None = None
+        self.message_ttl_ms = math.inf
         self.consumers: list[Callable[[], None]] = []
         """For each consumer, the function that wakes it."""
         self._namespace = namespace
@@ -120,6 +143,15 @@ class TemporaryQueue:
         self._sources[exchange].bindings |= {(exchange_type, routing_key)}
         if self.consumers:
             self._sources[exchange].follow()
+
+    def copy(self) -> TemporaryQueue:
+        """An empty queue with the same bindings."""
+        copy = TemporaryQueue(self._namespace)
+        copy.message_ttl_ms = self.message_ttl_ms
+        for exchange, source in list(self._sources.items()):
+            for exchange_type, routing_key in source.bindings:
+                copy.bind(exchange, exchange_type, routing_key)
+        return copy
 
     def unbind(self, exchange: str, exchange_type: str, routing_key: str) -> None:
         """Undo `bind`."""
@@ -148,18 +180,26 @@ class TemporaryQueue:
             for wake in list(self.consumers):
                 wake()
 
-    def pop_nowait(self) -> logmq.Record[bytes] | None:
-        """The next message that has been read."""
+    def pop_nowait(self) -> Delivery | None:
+        """The next message that has been read, and has not expired."""
         with self.changed:
             self.changed.notify_all()
-            return self.ready.popleft() if self.ready else None
+            while self.ready:
+                record = self.ready.popleft()
+                message = incoming(record.value, record.headers, redelivered=False)
+                if not has_expired(message, record.timestamp_ms, self.message_ttl_ms):
+                    return Delivery(self, record, message)
+        return None
 
-    def pop(self) -> logmq.Record[bytes] | None:
+    def pop(self) -> Delivery | None:
         """The next message, for which it asks the broker if need be."""
-        for source in list(self._sources.values()):
+        while (delivery := self.pop_nowait()) is None:
+            for source in list(self._sources.values()):
+                if not self.ready:
+                    source.catch_up()
             if not self.ready:
-                source.catch_up()
-        return self.pop_nowait()
+                break
+        return delivery
 
     def requeue(self, record: logmq.Record[bytes]) -> None:
         """Make a message the next one again."""
@@ -177,7 +217,23 @@ class TemporaryQueues(dict[str, TemporaryQueue]):
         """The queue of this name, which is new if there was none."""
         if (queue := self.get(name)) is None:
             queue = TemporaryQueue(self._namespace)
-            if not name.endswith(".pidbox") and not name.startswith(("celeryev.", "bcast.")):  # never addressed by name
+            if not carries_commands_or_events(name) and not name.startswith("bcast."):  # never addressed by name
                 queue.bind("", "direct", name)
             queue = self.setdefault(name, queue)
         return queue
+
+
+class Broadcasts(dict[str, TemporaryQueue]):
+    """For durable queues by name, the part that gets the messages of fanout exchanges. Each consumer gets them all."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+
+    def declare(self, name: str) -> TemporaryQueue:
+        """That of this queue, which is new if there was none."""
+        return self.setdefault(name, TemporaryQueue(self._namespace))
+
+    def for_consumer(self, name: str) -> TemporaryQueue | None:
+        """A queue for one consumer. The first also gets what has arrived since the queue was bound."""
+        queue = self.get(name)
+        return queue.copy() if queue is not None and queue.consumers else queue

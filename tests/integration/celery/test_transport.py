@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import sys
+import time
+from contextlib import ExitStack
 from datetime import UTC, datetime
 
 import pytest
+import time_machine
 from kombu import Connection, Exchange, Queue
+from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 from tests.integration.broker import run
 from tests.integration.celery.project import Project, eventually
@@ -14,6 +18,8 @@ from tests.ports import refusing_address
 
 import logmq
 from logmq.celery.bindings import matches
+
+NEWS = Exchange("news", type="fanout")
 
 
 def bodies(connection: Connection, queue: Queue) -> list:
@@ -50,6 +56,84 @@ def test_bindings_are_shared_between_processes(url: str) -> None:
         producer.publish("too late", exchange="news", routing_key="sport.golf")
         assert bodies(consumer, sport) == ["sport.golf"]
         assert bodies(consumer, everything) == ["sport.golf", "weather", "too late"]
+
+
+@pytest.mark.parametrize("queue", [Queue("all", NEWS), Broadcast("news", queue="all")], ids=["durable", "auto-delete"])
+def test_a_named_fanout_queue_reaches_every_consumer(url: str, queue: Queue) -> None:
+    """This holds within one process and across processes. A message that is sent to it by name still goes to one."""
+    with ExitStack() as stack:
+        connections = [stack.enter_context(Connection(url, transport_options={"timeout": n})) for n in (28, 29, 29)]
+        received = []
+        for connection in connections:
+            stack.enter_context(connection.Consumer(queue, on_message=received.append, no_ack=True))
+        connections[0].Producer().publish("to all", exchange="news")
+        for connection in connections:
+            connection.drain_events(timeout=30)
+        assert [message.payload for message in received] == ["to all"] * 3
+    with Connection(url) as connection, Connection(url, transport_options={"timeout": 29}) as other:
+        connection.Producer().publish("to one", routing_key="all")
+        assert (bodies(connection, queue), bodies(other, queue)) == (["to one"], [])
+
+
+def test_a_shared_fanout_queue_stays_shared(url: str) -> None:
+    """Its binding is stored, as all were by earlier releases, so it keeps its messages and hands each out once."""
+    queue = Queue("all", NEWS)
+    with Connection(url, transport_options={"shared_fanout_queues": True, "timeout": 28}) as connection:
+        connection.Producer().publish(1, exchange="news", declare=[queue])
+    with Connection(url) as one, Connection(url, transport_options={"timeout": 29}) as other:
+        queue(one).declare()
+        queue(other).declare()
+        one.Producer().publish(2, exchange="news")
+        assert (bodies(one, queue), bodies(other, queue)) == ([1, 2], [])
+
+
+def test_an_unused_queue_expires(url: str, namespace: str, log: logmq.Client) -> None:
+    """A sender deletes it with its bindings, although messages keep arriving. Taking a message postpones that."""
+    events = Exchange("events", type="topic")
+    unused, used, kept = [Queue(name, events, "#", expires=s) for name, s in [("a", 60), ("b", 60), ("c", None)]]
+    with Connection(url) as consumer, Connection(url, transport_options={"timeout": 29}) as sender:
+        for queue in (unused, used, kept):
+            queue(consumer).declare()
+        for seconds, expected in [(50, "abc"), (100, "bc"), (150, "bc"), (300, "c")]:
+            with time_machine.travel(time.time() + seconds):
+                sender.Producer().publish(seconds, exchange="events")
+                queues = [name.removeprefix(f"{namespace}.queue.") for name in log.topics() if f"{namespace}.q" in name]
+                assert "".join(queues) == expected
+                if "b" in expected:
+                    assert bodies(consumer, used) == [seconds]
+
+
+def test_a_consumer_keeps_its_queue_from_expiring(url: str, namespace: str, log: logmq.Client) -> None:
+    """It renews the lease in the background, and the queue survives a clock that is far ahead."""
+    queue, leases = Queue("work", expires=2), log.topic(f"{namespace}.leases")
+    with Connection(url) as connection, Connection(url, transport_options={"timeout": 29}) as other:
+        connection.Consumer(queue, on_message=lambda _: None).consume()
+        connection.Producer().publish(1, routing_key="work")
+        connection.drain_events(timeout=30)
+        offset = leases.get("work").offset
+        eventually(lambda: leases.get("work").offset > offset)
+        with time_machine.travel(time.time() + 600):
+            assert queue(other).queue_declare(passive=True).consumer_count == 1
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_messages_expire(url: str, exclusive: bool) -> None:
+    """The shorter of a message's `expiration` and its queue's `message_ttl` counts."""
+    queue = Queue("work", message_ttl=100, exclusive=exclusive)
+    with Connection(url) as connection:
+        for seconds, expected in [(0, [10, 1000, None]), (50, [1000, None]), (150, [])]:
+            for expiration in (10, 1000, None):
+                connection.Producer().publish([expiration], routing_key="work", declare=[queue], expiration=expiration)
+            with time_machine.travel(time.time() + seconds):
+                assert [body[0] for body in bodies(connection, queue)] == expected
+
+
+def test_an_expired_task_is_left_to_the_worker(url: str) -> None:
+    """Only the worker can give it the state REVOKED."""
+    with Project(url) as project, Connection(url) as connection:
+        project.task("add").apply_async((1, 2), expires=1)
+        with time_machine.travel(time.time() + 50):
+            assert len(bodies(connection, Queue("celery"))) == 1
 
 
 def test_any_queue_name_works(url: str) -> None:

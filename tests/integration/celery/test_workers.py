@@ -312,18 +312,41 @@ def test_commands_and_workers_that_come_and_go(url: str, log: logmq.Client, tmp_
 
 @long
 def test_revoking(url: str, tmp_path: Path) -> None:
-    """A running task is terminated. A delayed one stays revoked, although no worker was running to hear of it."""
+    """A running task is terminated. Waiting ones stay revoked, although no worker was running to hear of it."""
     with Project(url) as project:
         delayed = project.task("record").apply_async([str(tmp_path / "ran")], countdown=1)
-        delayed.revoke()
+        ready = project.task("record").delay(str(tmp_path / "ran"))
+        project.app.control.revoke([delayed.id, ready.id])
         project.worker(pool="prefork")
         running = project.task("hold").delay(str(tmp_path / "held"))
         eventually(lambda: running.state == "HOLDING")
         running.revoke(terminate=True)
-        for result in (delayed, running):
+        for result in (delayed, ready, running):
             with pytest.raises(TaskRevokedError):
                 result.get(WAIT_S)
         assert lines(tmp_path / "ran") == []
+
+
+@long
+def test_a_revoked_id_can_be_used_again(url: str, namespace: str, log: logmq.Client, tmp_path: Path) -> None:
+    """It is free after `forget`, or three hours later. The task that was revoked still does not run."""
+    with Project(url) as project:
+        record, ran = project.task("record"), tmp_path / "ran"
+        project.worker().ready()
+        old = record.apply_async([str(ran), "old"], task_id="reminder-42", countdown=3600)
+        old.revoke()
+        log.topic(f"{namespace}.revoked").send(
+            "long ago", key="long ago", timestamp=datetime.now(UTC) - timedelta(hours=4)
+        )
+        with pytest.raises(TaskRevokedError):
+            old.get(WAIT_S)
+        old.forget()
+        for id in ("reminder-42", "long ago"):
+            record.apply_async([str(ran), id], task_id=id, countdown=0.5).get(WAIT_S)
+        project.app.AsyncResult("reminder-42").forget()
+        assert log.queue(namespace, f"{namespace}.queue.celery").retry_all("delayed") == 1
+        eventually(lambda: unfinished(log, namespace) == 0)
+        assert (lines(ran), project.app.AsyncResult("reminder-42").state) == (["reminder-42", "long ago"], "PENDING")
 
 
 @long

@@ -11,6 +11,7 @@ import json
 import re
 from typing import NamedTuple
 
+import logmq
 from logmq.celery.namespace import Namespace, end_offsets
 
 TEMPORARY = ""
@@ -48,12 +49,15 @@ class Bindings:
         self.exchange_types: dict[str, str] = {}
         """The exchanges that this process has declared."""
         self._namespace = namespace
-        self._topic = namespace.topic("bindings")
         self._copy: tuple[dict[int, int], dict[Binding, str]] = ({}, {})
         """The end offsets of the topic when it was last read, and its rows."""
         self._added: dict[Binding, str] = {}
         """The bindings that this process has asked for, and that it has not seen being removed."""
         namespace.on_loss.append(self._add_again)
+
+    @property
+    def _topic(self) -> logmq.Topic[bytes]:
+        return self._namespace.topic("bindings")
 
     def add(self, binding: Binding, exchange_type: str) -> None:
         """Store a binding, unless it exists."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
@@ -21,6 +21,7 @@ RETRY_PAUSE_S = 1.0
 TASK_PATIENCE_S = 3600.0
 """How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
 _is_patient = ContextVar("logmq.celery.is_patient", default=False)
+_is_hurried = ContextVar("logmq.celery.is_hurried", default=False)
 
 
 class ConnectionFailed(OperationalError):
@@ -55,14 +56,29 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
     return translated
 
 
-@contextmanager
-def waiting_out_outages() -> Iterator[None]:
+def waiting_out_outages() -> AbstractContextManager[None]:
     """Within this block, wait for the broker for as long as a task would."""
-    token = _is_patient.set(True)
+    return setting(_is_patient, True)
+
+
+def failing_at_once() -> AbstractContextManager[None]:
+    """Within this block, do not wait for a broker that cannot be reached, except on behalf of a task."""
+    return setting(_is_hurried, not _should_wait())
+
+
+def is_hurried() -> bool:
+    """Whether `failing_at_once` applies."""
+    return _is_hurried.get()
+
+
+@contextmanager
+def setting(variable: ContextVar[T], value: T) -> Iterator[None]:
+    """Set a context variable within this block."""
+    token = variable.set(value)
     try:
         yield
     finally:
-        _is_patient.reset(token)
+        variable.reset(token)
 
 
 def _should_wait() -> bool:

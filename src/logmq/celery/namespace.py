@@ -26,6 +26,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 import logmq
+from logmq.celery.errors import is_hurried
 
 T = TypeVar("T")
 
@@ -73,10 +74,12 @@ class Url(NamedTuple):
         """The URL for logs."""
         return str(self._replace(password=self.password and mask))
 
-    def client(self, timeout_s: float) -> logmq.Client:
+    def client(self, timeout_s: float, *, is_hurried: bool = False) -> logmq.Client:
         """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
         server = str(self._replace(path=""))
-        return logmq.Client(None if server == "logmq://" else server, timeout=timeout_s)
+        return logmq.Client(
+            None if server == "logmq://" else server, timeout=timeout_s, connect_timeout=0 if is_hurried else None
+        )
 
     def __str__(self) -> str:
         login = f"{self.user}:{self.password}@" if self.password else self.user and f"{self.user}@"
@@ -91,12 +94,12 @@ class _EnsuredTopic(NamedTuple):
 
 
 class Namespace:
-    """One client and its state, shared by all of a process's connections and backends with the same URL."""
+    """A client and its state, shared by all of a process's connections and backends with the same URL."""
 
     def __init__(self, url: Url, timeout_s: float) -> None:
         self.name = url.namespace
-        self.log = url.client(timeout_s)
-        self._topics: dict[str, logmq.Topic[bytes]] = {}
+        self._clients = {hurried: url.client(timeout_s, is_hurried=hurried) for hurried in (False, True)}
+        self._topics: dict[tuple[str, bool], logmq.Topic[bytes]] = {}
         self._parts: dict[Callable[[Namespace], Any], Any] = {}
         self._lock = threading.RLock()
         self._ensured: dict[str, _EnsuredTopic] = {}
@@ -111,6 +114,11 @@ class Namespace:
         key = (url, options.get("timeout", TIMEOUT_S))
         return _NAMESPACES.get(key) or _NAMESPACES.setdefault(key, Namespace(*key))
 
+    @property
+    def log(self) -> logmq.Client:
+        """The client. It depends on `is_hurried`, so whatever a sender uses must not keep it, or one of its topics."""
+        return self._clients[is_hurried()]
+
     def shared(self, kind: Callable[[Namespace], T]) -> T:
         """The only instance of `kind` for this namespace."""
         if kind not in self._parts:
@@ -123,10 +131,10 @@ class Namespace:
     def topic(self, kind: str, name: str = "") -> logmq.Topic[bytes]:
         """The topic `<namespace>.<kind>.<name>`. A name that is not valid there is made so, and gets a hash."""
         full = f"{self.name}.{kind}.{name}" if name else f"{self.name}.{kind}"
-        if (topic := self._topics.get(full)) is None:
+        if (topic := self._topics.get(key := (full, is_hurried()))) is None:
             valid = _NOT_IN_TOPICS.sub("_", name)[:_PART_SIZE_MAX]
             digest = "" if valid == name else "-" + hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:16]
-            topic = self._topics[full] = self.log.topic(f"{full.removesuffix(name)}{valid}{digest}")
+            topic = self._topics[key] = self.log.topic(f"{full.removesuffix(name)}{valid}{digest}")
         return topic
 
     def ensure_topic(

@@ -7,13 +7,13 @@ import hashlib
 import logging
 import threading
 from collections import deque
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack
 from contextvars import ContextVar
 
 import logmq
 from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
 from logmq.celery.durable import DurableQueues
+from logmq.celery.errors import setting
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing
@@ -33,14 +33,9 @@ _Route = tuple[logmq.Topic[bytes], str | None]
 _occasion: ContextVar[bytes | None] = ContextVar("logmq.celery.occasion", default=None)
 
 
-@contextmanager
-def deduplicating(occasion: bytes) -> Iterator[None]:
+def deduplicating(occasion: bytes) -> AbstractContextManager[None]:
     """Make queues skip the tasks that are sent in this block, if their ids were already sent for the same occasion."""
-    token = _occasion.set(occasion)
-    try:
-        yield
-    finally:
-        _occasion.reset(token)
+    return setting(_occasion, occasion)
 
 
 def _dedup_id(message: Outgoing) -> str | None:

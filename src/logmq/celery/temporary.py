@@ -54,7 +54,7 @@ class _Source:
         self.bindings: frozenset[tuple[str, str]] = frozenset()
         """Pairs of the exchange's type and a routing key."""
         self._queue = queue
-        self._topic = namespace.topic("exchange", exchange)
+        self._topic = partial(namespace.topic, "exchange", exchange)
         self._describe = partial(ensure_exchange_topic, namespace, exchange)
         info = self._describe()
         self._offsets, self._loss_epoch = end_offsets(info), info.loss_epoch
@@ -65,7 +65,7 @@ class _Source:
 
     def follow(self) -> None:
         if self._follower is None or self._follower.is_stopped:
-            self._follower = Follower(self._topic, dict(self._offsets), self)
+            self._follower = Follower(self._topic(), dict(self._offsets), self)
 
     def stop(self) -> None:
         if self._follower is not None:
@@ -87,13 +87,13 @@ class _Source:
 
     def _unread(self, info: logmq.TopicInfo) -> logmq.Subscription[bytes]:
         if info.loss_epoch != self._loss_epoch:
-            since = self._topic.read(start=self._reached + timedelta(milliseconds=1))
+            since = self._topic().read(start=self._reached + timedelta(milliseconds=1))
             self._offsets, self._loss_epoch = end_offsets(info), info.loss_epoch
             return since
         try:
-            return self._topic.read(start=dict(self._offsets))
+            return self._topic().read(start=dict(self._offsets))
         except logmq.OffsetOutOfRange:  # retention has deleted the oldest
-            return self._topic.read()
+            return self._topic().read()
 
     def on_records(self, records: list[logmq.Record[bytes]]) -> None:
         self._add(records)

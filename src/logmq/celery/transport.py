@@ -10,16 +10,18 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 import kombu
+from kombu.exceptions import OperationalError
 from kombu.transport import base
 
 import logmq
 from logmq.celery.bindings import EXCHANGE_TYPES
 from logmq.celery.channel import Channel
-from logmq.celery.errors import ConnectionFailed, translating_errors
+from logmq.celery.errors import ConnectionFailed, is_hurried, translating_errors
 from logmq.celery.namespace import Namespace, Url
 from logmq.celery.publishing import Publisher
 
 if find_spec("celery") is not None:  # kombu may be used without it
+    import logmq.celery.sending
     import logmq.celery.worker
 
 _CONNECT_TIMEOUT_S = 5.0
@@ -88,12 +90,21 @@ class Transport(base.Transport):
         """The URL, as logs and the worker's banner show it."""
         return str(self.url) if include_password else self.url.masked(mask)
 
-    @translating_errors
     def establish_connection(self) -> Transport:
         """Check within the connection timeout that the broker answers, and accepts the login."""
-        with self.url.client(self.client.connect_timeout or _CONNECT_TIMEOUT_S) as log, suppress(logmq.UnknownTopic):
-            log.describe_topic(self.namespace.topic("bindings").name)
+        try:
+            self._probe()
+        except ConnectionFailed as error:
+            if is_hurried() and not self.client.alt:  # kombu would pause and try again, whatever `retry` says
+                raise OperationalError(str(error)) from error
+            raise
         return self
+
+    @translating_errors
+    def _probe(self) -> None:
+        log = self.url.client(self.client.connect_timeout or _CONNECT_TIMEOUT_S, is_hurried=is_hurried())
+        with log, suppress(logmq.UnknownTopic):
+            log.describe_topic(self.namespace.topic("bindings").name)
 
     def close_connection(self, connection: Transport) -> None:
         """Close all channels, which gives back the messages that were not acknowledged."""

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 import time_machine
 from kombu import Connection, Exchange, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
-from tests.integration.broker import run
+from tests.integration.broker import BrokerProcess, run
 from tests.integration.celery.project import Project, eventually
-from tests.ports import refusing_address
+from tests.ports import free_ports, refusing_address
 
 import logmq
 from logmq.celery.bindings import matches
@@ -204,6 +206,30 @@ def test_an_unreachable_broker_is_an_operational_error() -> None:
     project = Project(f"logmq://{address}", broker_connection_timeout=0.1)
     with project, pytest.raises(OperationalError, match=address):
         project.task("add").delay(1, 2)
+
+
+def test_without_retry_a_task_fails_at_once(tmp_path: Path) -> None:
+    """This holds for an open connection and a new one, whatever the timeouts, and the task is not sent later."""
+    (port,) = free_ports(1)
+    patient = {"broker_transport_options": {"timeout": 3600}, "broker_connection_timeout": 3600}
+    url = f"logmq://127.0.0.1:{port}"
+    with Project(url, **patient) as project, Project(f"{url}/new", task_publish_retry=False, **patient) as new:
+        add = project.task("add")
+        with BrokerProcess(tmp_path / "data", f"--port={port}"):
+            add.apply_async((1, 2), retry=False)
+        for send in (
+            lambda: add.apply_async((1, 2), retry=False),
+            lambda: add.apply_async((1, 2), retry=False, queue="undeclared"),
+            lambda: new.task("add").delay(1, 2),
+        ):
+            with pytest.raises(OperationalError, match=f"cannot reach a broker at 127.0.0.1:{port}"):
+                send()
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(add.delay, 1, 2)
+            with BrokerProcess(tmp_path / "data", f"--port={port}"):
+                waiting.result()
+                add.apply_async((1, 2), retry=False)
+                assert project.app.control.purge() == 3
 
 
 def test_a_channel_follows_a_failover(url: str) -> None:

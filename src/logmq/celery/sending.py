@@ -1,0 +1,31 @@
+"""Makes a task that is sent with `retry=False` fail at once if the broker is down.
+
+The transport normally waits for the broker by itself, and kombu does not tell it whether the sender wants that. So
+importing this module wraps the function with which Celery sends tasks. Other transports are not affected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from typing import Any
+
+from celery.app.amqp import AMQP
+
+from logmq.celery.errors import failing_at_once
+
+_create_celery_sender = AMQP._create_task_sender
+
+
+def _create_task_sender(amqp: AMQP) -> Callable[..., Any]:
+    send, default_retry = _create_celery_sender(amqp), amqp.app.conf.task_publish_retry
+
+    def send_task_message(*args: Any, **options: Any) -> Any:
+        retry = default_retry if options.get("retry") is None else options["retry"]
+        with nullcontext() if retry else failing_at_once():
+            return send(*args, **options)
+
+    return send_task_message
+
+
+AMQP._create_task_sender = _create_task_sender

@@ -200,7 +200,8 @@ def _print_list(topics: Sequence[dict[str, Any]]) -> None:
         headers += ["MESSAGES", "SIZE", "COMPACTED"]
         for row, one in zip(rows, topics, strict=True):
             compacted = {True: "yes", False: "no"}.get(one["compacted"], "-")
-            row.extend([count_cell(one["messages"], exact=one["messages_exact"]), one["size_bytes"], compacted])
+            count = 0 if one["size_bytes"] == 0 else count_cell(one["messages"], exact=one["messages_exact"])
+            row.extend([count, one["size_bytes"], compacted])
     print_table(headers, rows)
 
 

@@ -38,6 +38,8 @@ Details are attributes; the message is `str(error)`. Each front-end has one tabl
 
 from __future__ import annotations
 
+from typing import Any
+
 
 def shown(text: str) -> str:
     """Text from outside, made safe to repeat in a message: quoted, and no longer than a line."""
@@ -46,6 +48,16 @@ def shown(text: str) -> str:
 
 class LogMQError(Exception):
     """The root of every error that LogMQ raises on purpose."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Make it picklable whatever its constructor takes, for process pools and task queues."""
+        return _restored, (type(self), self.args), self.__dict__
+
+
+def _restored(kind: type[LogMQError], args: tuple[object, ...]) -> LogMQError:
+    error = kind.__new__(kind)
+    error.args = args
+    return error
 
 
 class RequestError(LogMQError):
@@ -619,11 +631,13 @@ class StartupError(LogMQError):
 
 
 class DirectoryInUse(StartupError):
-    """Another process has locked the data directory."""
+    """Another process has locked the data directory. `pid` is its id, if the system tells it."""
 
-    def __init__(self, directory: str) -> None:
-        super().__init__(f"{directory} is in use by another LogMQ process; stop that one or choose another --data-dir")
+    def __init__(self, directory: str, pid: int | None = None) -> None:
+        which = "that one" if pid is None else f"that one (pid {pid})"
+        super().__init__(f"{directory} is in use by another LogMQ process; stop {which} or choose another --data-dir")
         self.directory = directory
+        self.pid = pid
 
 
 class UnreadableDirectory(StartupError):

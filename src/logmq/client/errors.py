@@ -73,7 +73,7 @@ class ClientError(errors.LogMQError):
     """The base class of the errors that clients raise."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Make it picklable whatever its constructor takes, for process pools and task queues."""
+        """A class that `_with_kind` has made cannot be imported, so it is made again."""
         return _restored, (_declared(type(self)), self.args, self.__dict__)
 
 

@@ -53,8 +53,8 @@ class Broker(Log):
       Environment variables and configuration files are ignored. Unless you set `port`, the system picks a free one.
 
     The broker starts on first use or when its `with` block begins. It stops at the end of the block, on `close`, or
-    when the program exits. All methods are thread-safe, and raise `BrokerClosed` after it has stopped. It logs to the
-    `logmq` logger of the standard library.
+    when the program exits. All methods are thread-safe, and raise `BrokerClosed` after it has stopped, until another
+    `with` block starts it again. It logs to the `logmq` logger of the standard library.
 
     Raises `InvalidConfig` for a wrong setting. Starting raises `DirectoryInUse` if another broker has the directory, or
     another `StartupError`.
@@ -65,10 +65,13 @@ class Broker(Log):
         self._path = None if path is None else Path(path).absolute()  # the program may change its directory
         if path is None and "sync" not in settings:
             self._config = replace(self._config, sync=SYNC_NOTHING)
-        self._starting = threading.Lock()
+        self._starting = threading.RLock()
+        """Reentrant, because a signal handler may call `close` on the thread that holds it."""
+        self._starting_host: ProgramHost | None = None
         self._running: BrokerThread | None = None
         self._temporary: str | None = None
-        self._process = os.getpid()
+        self._process: int | None = None
+        """The process that has first used it."""
         self._closed = False
         self._clients: OwnClients | None = None
 
@@ -87,7 +90,7 @@ class Broker(Log):
         self._close(flush=True)
 
     def _close(self, *, flush: bool) -> None:
-        if os.getpid() != self._process:
+        if self._process not in (None, os.getpid()):
             return
         try:
             if self._clients is not None:
@@ -95,9 +98,16 @@ class Broker(Log):
         finally:
             with self._starting:
                 self._closed = True
-                self._stop()
-                if self._temporary is not None:
-                    shutil.rmtree(self._temporary, ignore_errors=True)
+                if self._starting_host is None:
+                    self._release()
+                else:  # this is a signal handler, and the start that it has interrupted releases everything
+                    self._starting_host.stop()
+
+    def _release(self) -> None:
+        temporary, self._temporary = self._temporary, None
+        self._stop()
+        if temporary is not None:
+            shutil.rmtree(temporary, ignore_errors=True)
 
     def _stop(self) -> None:
         running, self._running = self._running, None
@@ -105,13 +115,16 @@ class Broker(Log):
             running.stop()
 
     def __enter__(self) -> Self:
+        if self._closed and self._process in (None, os.getpid()):
+            with self._starting:
+                self._closed, self._clients = False, None
         return self.start()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self._close(flush=kind is not KeyboardInterrupt)
 
     async def __aenter__(self) -> Self:
-        return await asyncio.to_thread(self.start)
+        return await asyncio.to_thread(self.__enter__)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
@@ -124,18 +137,29 @@ class Broker(Log):
             await asyncio.to_thread(self._close, flush=flush)
 
     def _thread(self) -> BrokerThread:
+        self._process = self._process or os.getpid()
         if os.getpid() != self._process:
-            raise BrokerClosed(f"process {self._process} has started it, and this one was forked: open another here")
+            raise BrokerClosed(f"process {self._process} used it first, and this one was forked: open another here")
         if self._running is not None:
             return self._running
         with self._starting:
             if self._closed:
                 raise BrokerClosed("it was closed")
-            if self._running is None:
-                config = replace(self._config, data_dir=self._directory())
-                close_at_exit(self)
-                self._running = BrokerThread(config, self._new_host(), self._new_loop, owner=self)
-            return self._running
+            return self._running or self._start()
+
+    def _start(self) -> BrokerThread:
+        host = self._starting_host = self._new_host()
+        try:
+            config = replace(self._config, data_dir=self._directory())
+            close_at_exit(self)
+            running = self._running = BrokerThread(config, host, self._new_loop, owner=self)
+        finally:
+            self._starting_host = None
+            if self._closed:
+                self._release()
+        if self._closed:
+            raise BrokerClosed("it was closed while it started")
+        return running
 
     def _new_host(self) -> ProgramHost:
         return ProgramHost()

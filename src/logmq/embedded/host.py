@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import os
 import signal
 import threading
 import weakref
@@ -129,7 +130,9 @@ class BrokerThread:
             host.stop()
             self._thread.join(_INTERRUPTED_S)
             if type(error) is DirectoryInUse:
-                raise _in_use(config.data_dir, "another process; stop that one, or connect to it as a client") from None
+                owner = "another process" if error.pid is None else f"another process (pid {error.pid})"
+                advice = "stop that one, or connect to it as a client"
+                raise _in_use(config.data_dir, error.pid, f"{owner}; {advice}") from None
             raise
         self.appends = Appends(self, self.started.broker, host.clock)
 
@@ -228,7 +231,8 @@ def _stop_abandoned(directory: Path) -> None:
     identity = identity_of(directory)
     for running in [one for one in list(_RUNNING) if identity is not None and identity_of(one.directory) == identity]:
         if not running.is_stopping and _has_owner(running):
-            raise _in_use(directory, "another logmq.Broker of this process; use that one, or call its close() first")
+            owner = "another logmq.Broker of this process; use that one, or call its close() first"
+            raise _in_use(directory, os.getpid(), owner)
         running.stop()
 
 
@@ -242,8 +246,8 @@ def _has_owner(running: BrokerThread) -> bool:
     return _RUNNING[running] is not None
 
 
-def _in_use(directory: Path, by: str) -> DirectoryInUse:
-    error = DirectoryInUse(str(directory))
+def _in_use(directory: Path, pid: int | None, by: str) -> DirectoryInUse:
+    error = DirectoryInUse(str(directory), pid)
     error.args = (f"{directory} is in use by {by}",)  # its own advice is for `logmq serve`
     return error
 

@@ -165,6 +165,45 @@ def test_forked_children_keep_neither_the_directory_nor_the_port(program: Progra
     """) == ["OK 0", "True b''", "[b'one', b'two']"]
 
 
+def test_a_broker_belongs_to_the_process_that_first_uses_it(program: Program) -> None:
+    """As when a web server imports the application and then forks. Others are told which process has the directory."""
+    assert program("""
+        import os, subprocess, sys, logmq
+        broker = logmq.Broker("data")
+        orders = broker.topic("orders")
+        if os.fork() == 0:
+            orders.send(b"from the child")
+            sys.exit()
+        os.wait()
+        print([message.value for message in orders.read()], flush=True)
+        code = "import logmq; logmq.Broker('data').start()"
+        other = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+        print(f"in use by another process (pid {os.getpid()}" in other.stderr or sys.platform != "linux")
+    """) == ["[b'from the child']", "True"]
+
+
+def test_a_signal_handler_may_close_a_broker_that_is_starting(program: Program) -> None:
+    """The start fails, and releases the directory. The next `with` block starts it again."""
+    assert program("""
+        import signal, threading, logmq
+        class Interrupted(logmq.Broker):
+            def _new_loop(self):
+                signal.raise_signal(signal.SIGTERM)
+                return super()._new_loop()
+        broker = Interrupted()
+        signal.signal(signal.SIGTERM, lambda *_: broker.close())
+        try:
+            broker.start()
+        except logmq.BrokerClosed as error:
+            print(error, [thread.name for thread in threading.enumerate() if thread.name == "logmq"])
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        greetings = broker.topic("greetings")
+        for _ in range(2):
+            with broker:
+                print(greetings.send(b"hello").offset)
+    """) == ["this broker cannot be used: it was closed while it started []", "0", "0"]
+
+
 def test_a_child_of_multiprocessing_closes_its_own_broker(program: Program) -> None:
     """It runs no `atexit` handlers."""
     assert program("""

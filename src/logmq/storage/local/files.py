@@ -25,6 +25,7 @@ from logmq.model import Octets
 from logmq.storage import system
 from logmq.storage.local.descriptors import Descriptor, Descriptors
 from logmq.storage.local.file_systems import is_in_memory
+from logmq.storage.local.lock_owner import lock_owner
 
 _IOV_MAX = 1024
 _SCRATCH_SIZE_MAX = 2 << 20
@@ -300,8 +301,9 @@ class Directory:
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
+            pid = lock_owner(os.fstat(self._fd))
             os.close(self._fd)
-            raise DirectoryInUse(str(path)) from None
+            raise DirectoryInUse(str(path), pid) from None
 
     def open(self, name: str) -> DiskFile:
         """Open a file that exists."""

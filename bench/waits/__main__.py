@@ -13,7 +13,6 @@ import socket
 import struct
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -23,6 +22,7 @@ from bench.kafka.requests import receive, request, string
 from bench.peers.process import ServerProcess, free_port
 from bench.waits import http_requests, text_commands
 from bench.waits.kafka_requests import GIVEN, large_request
+from bench.waits.table import HEAD, measure
 from bench.waits.timed_broker import LongestTurn, timed_command
 from bench.waits.watcher import Watcher
 from logmq.client.address import Address
@@ -47,17 +47,11 @@ def main() -> int:
         login, turn = f"AUTH root {PASSWORD}\n".encode(), LongestTurn(Path(directory) / TURN_FILE)
         with Watcher(server.address, login) as watcher:
             slow = 0
-            print("| Request | Answered after | Another client waited | Longest turn |\n|---|--:|--:|--:|")
+            print(HEAD)
             for name, send in _requests(server.address, options.items, options.topics):
                 if options.only and not any(word in name for word in options.only):
                     continue
-                watcher.longest_s(), turn.take_s()
-                began_s = time.monotonic()
-                outcome = _outcome(send)
-                took_s, wait_s, turn_s = time.monotonic() - began_s, watcher.longest_s(), turn.take_s()
-                slow += turn_s >= GOAL_S
-                figures = f"{took_s:.2f} s{outcome} | {wait_s * 1000:.0f} ms | {turn_s * 1000:.0f} ms"
-                print(f"| {name} | {figures} |", flush=True)
+                slow += measure(name, send, watcher, turn) >= GOAL_S
     return int(slow > 0)
 
 
@@ -83,14 +77,6 @@ def _requests(address: Address, item_count: int, topic_count: int) -> Iterator[t
     yield from text_commands.all_of(address, "root", PASSWORD)
     for api in [*(api for api in apis if api not in last), *last[1:]]:
         yield api.title, partial(_ask_kafka, address, "root", api, topic_count)
-
-
-def _outcome(send: Callable[[], None]) -> str:
-    try:
-        send()
-    except (OSError, EOFError) as error:
-        return f" ({error})"
-    return ""
 
 
 def _ask_kafka(address: Address, user: str, api: Api, count: int) -> None:

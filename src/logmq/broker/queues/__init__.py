@@ -16,6 +16,9 @@ only offsets; the messages stay in their topic, and are read when a worker takes
     served.py        a queue with its intake and its dead letters; from ready jobs to a response
     queue.py         one queue at work: locks, acknowledgements, back-off, timers
     intake.py        reads new messages into a queue: due times and duplicates
+    backlog.py       counts the messages that it has not read
+    held_back.py     the jobs behind an open transaction
+    isolation.py     hides aborted messages that were read ahead uncommitted
     scanning.py      finds the jobs in a chunk of the topic
     reading.py       reads the messages of jobs
     split.py         cuts a batch into its records, and checks them

@@ -5,29 +5,33 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import islice, starmap
 
 from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
+from logmq.broker.queues.held_back import HeldJobs
 from logmq.broker.queues.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
-from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state import Buried, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
 from logmq.model import TopicMetadata
+from logmq.turns import in_turns
 
-_JOBS_PER_STEP = 2_000
-"""Jobs that are retried or cancelled before other clients get their turn."""
+_RETRIED, _CANCELLED = "retried", "cancelled"
+_LISTED_PER_STEP = 20
+"""Each may take a read, and the decompression of a batch."""
 
 
 async def bring_up_to_date(served: ServedQueue) -> None:
     """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable."""
     if served.queue.awaits_topic:
         return
+    served.queue.advance()
     await served.intake.read_ahead()
     await served.dead_letters.forget_deleted()
     served.queue.advance()
@@ -48,21 +52,27 @@ def report(served: ServedQueue) -> QueueReport:
     indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
     partitions = [queue.state.partitions[index] for index in indexes]
     unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
-    blocked_ms = [entry[1] for jobs in partitions for entry in islice(jobs.blocked.entries(), 1)]
-    oldest_ms = min([jobs.ready.lowest_value() for jobs in partitions] + blocked_ms)
-    due_ms = min([jobs.delayed.lowest_value() for jobs in partitions])
+    held = [None if topic is None else served.intake.held_back.jobs(index) for index in indexes]
+    ready = [one for jobs in partitions for one in jobs.due] + [one.ready for one in held if one]
+    delayed = [jobs.delayed for jobs in partitions] + [one.delayed for one in held if one]
+    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked)] + [one.ready for one in held if one]
+    oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
+    due_ms = min([one.lowest_value() for one in delayed])
+    not_read = [
+        count + (one.ready.count + one.delayed.count if one else 0) for count, one in zip(unread, held, strict=True)
+    ]
     return QueueReport(
         group=queue.state.group,
         topic=queue.state.topic,
-        ready=sum([due.count for jobs in partitions for due in jobs.due]) + sum(unread),
-        delayed=sum([jobs.delayed.count for jobs in partitions]),
+        ready=sum([one.count for one in ready]) + sum(unread),
+        delayed=sum([one.count for one in delayed]),
         running=sum([len(jobs.running) for jobs in partitions]),
         dead=sum([jobs.dead_count for jobs in partitions]),
         oldest_ready_ms=None if oldest_ms == NEVER else oldest_ms,
         next_due_ms=None if due_ms == NEVER else due_ms,
         dead_letter_topic=served.dead_letters.topic_name(),
         partitions=[
-            PartitionProgress(index, jobs.start_offset(), jobs.waiting_count + len(jobs.running) + unread[index])
+            PartitionProgress(index, jobs.start_offset(), jobs.waiting_count + len(jobs.running) + not_read[index])
             for index, jobs in enumerate(partitions)
         ],
         workers=_workers(queue),
@@ -72,13 +82,14 @@ def report(served: ServedQueue) -> QueueReport:
 
 
 def _workers(queue: Queue) -> list[WorkerReport]:
-    found = {request.worker: WorkerReport(request.worker, 0, None) for request in queue.waiters.values()}
+    counts = dict.fromkeys([request.worker for request in queue.waiters.values()], 0)
+    since_ms: dict[str, int] = {}
     for lock in queue.state.locks():
-        for name, offsets in lock.by_worker().items():
-            known = found.get(name) or WorkerReport(name, 0, None)
-            since_ms = min(lock.started_ms, known.since_ms or NEVER)
-            found[name] = WorkerReport(name, known.running + len(offsets), since_ms)
-    return [found[name] for name in sorted(found)]
+        for name, offsets in lock.by_worker().items() if lock.workers else ((lock.worker, lock.attempts),):
+            counts[name] = counts.get(name, 0) + len(offsets)
+            if lock.started_ms < since_ms.get(name, NEVER):
+                since_ms[name] = lock.started_ms
+    return [WorkerReport(name, counts[name], since_ms.get(name)) for name in sorted(counts)]
 
 
 def _held_retention(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]:
@@ -101,7 +112,7 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
     for index in range(first, served.queue.topic().partition_count):
         listed += islice(_in_state(served, index, state, start if index == first else 0), count_max - len(listed))
     reports, size = [], 0
-    for job in listed:
+    async for job in in_turns(listed, _LISTED_PER_STEP):
         reports.append(await _with_message(served, job))
         size += 0 if reports[-1].record is None else size_of(reports[-1].record)
         if size >= JOBS_LISTED_SIZE_MAX:
@@ -122,10 +133,19 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
             expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.errors.get(id, "")
             yield JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms)
     else:
-        lists = (jobs.delayed,) if state is JobState.DELAYED else jobs.due
-        for offset, time_ms, attempts in merge(*[one.entries(start) for one in lists]):
+        for offset, time_ms, attempts in merge(*[one.entries(start) for one in _lists(served, index, {state})]):
             id = JobId(index, offset)
             yield JobReport(id, state, attempts, time_ms, error=queue.errors.get(id, "") if attempts else "")
+
+
+def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[JobList]:
+    """The lists of a partition that have the jobs in these states, including those behind an open transaction."""
+    jobs, held = served.queue.state.partitions[index], served.intake.held_back.jobs(index) or HeldJobs(0)
+    lists: list[JobList] = []
+    lists += [*jobs.due, held.ready] if JobState.READY in states else []
+    lists += [jobs.delayed, held.delayed] if JobState.DELAYED in states else []
+    lists += jobs.dead.values() if JobState.DEAD in states else []
+    return lists
 
 
 def _failed(jobs: PartitionState, index: int, start: int) -> Iterator[JobReport]:
@@ -159,11 +179,12 @@ async def retry(served: ServedQueue, ids: list[JobId] | None, states: Collection
 
     Without `ids` it is all jobs in `states`. Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
     """
-    await _prepare(served, ids)
-    return await _change(served, ids, states, "retried", _make_ready)
+    await bring_up_to_date(served)
+    return await _change(served, ids, states, _RETRIED, _make_ready)
 
 
-def _make_ready(queue: Queue, index: int, offsets: list[int]) -> None:
+def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    queue = served.queue
     jobs, now_ms = queue.state.partitions[index], queue.context.clock.now_ms()
     dead_count, ready = jobs.dead_count, Columns()
     _revive(queue, index, offsets, now_ms)
@@ -172,7 +193,7 @@ def _make_ready(queue: Queue, index: int, offsets: list[int]) -> None:
             ready.append(offset, now_ms, 0 if entry is None else entry[2])
     queue.log.change(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
     if jobs.dead_count < dead_count:
-        queue.forget_order()  # dead jobs are in no chain
+        queue.rejoin_chains(index, offsets)
 
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
@@ -186,17 +207,18 @@ def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
 
 async def cancel(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> int:
     """Drop jobs that are not running. Returns how many there were. Arguments and errors: as for `retry`."""
-    await _prepare(served, ids)
+    await bring_up_to_date(served)
     count = 0
     if ids is None and JobState.READY in states and JobState.DELAYED in states:
         count = await _purge(served)
-    elif ids is None and (JobState.READY in states or JobState.DELAYED in states):
-        for index, partition in enumerate(served.queue.topic().partitions()):
-            end = served.intake.end_of(served.queue.context.broker.records.bounds(partition))
-            await served.intake.read_through(index, end - 1)
-    count += await _change(served, ids, states, "cancelled", Queue.finish)
+    count += await _change(served, ids, states, _CANCELLED, _drop)
     served.queue.counters.cancelled += count
     return count
+
+
+def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    served.queue.finish(index, offsets)
+    served.intake.held_back.drop(index, offsets)
 
 
 async def _purge(served: ServedQueue) -> int:
@@ -205,20 +227,24 @@ async def _purge(served: ServedQueue) -> int:
     async with intake.lock:
         topic = queue.topic()
         for index, partition in enumerate(topic.partitions()):
-            jobs, end = queue.state.partitions[index], intake.end_of(queue.context.broker.records.bounds(partition))
-            count += jobs.waiting_count + intake.unread_count(topic, index)
+            jobs, bounds = queue.state.partitions[index], queue.context.broker.records.bounds(partition)
+            count += jobs.waiting_count + intake.backlog.count(topic, index)
             queue.log.change(Purged(queue.state.number, index, NEVER))
-            queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, end)))
+            queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
         queue.forget_order()
     return count
 
 
-async def _prepare(served: ServedQueue, ids: list[JobId] | None) -> None:
-    """Make sure that the queue has read the messages of these jobs."""
-    await bring_up_to_date(served)
-    for index, offset in dict(sorted(ids or ())).items():
-        if 0 <= index < served.queue.topic().partition_count:
-            await served.intake.read_through(index, offset)
+def _last_offsets(
+    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], action: str
+) -> dict[int, int]:
+    """For each partition, the offset up to which the queue has to know the messages before it changes these jobs."""
+    indexes = range(served.queue.topic().partition_count)
+    if ids is not None:
+        return {index: offset for index, offset in sorted(ids) if index in indexes}
+    if action == _RETRIED or set(states) == {JobState.DEAD}:
+        return {}
+    return {index: bounds.high_watermark - 1 for index in indexes if (bounds := served.intake.backlog.bounds(index))}
 
 
 async def _change(
@@ -226,48 +252,73 @@ async def _change(
     ids: list[JobId] | None,
     states: Collection[JobState],
     action: str,
-    change: Callable[[Queue, int, list[int]], None],
+    change: Callable[[ServedQueue, int, list[int]], None],
 ) -> int:
     """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
-    queue, count = served.queue, 0
-    async with served.intake.lock, served.dead_letters.lock:
-        queue.topic()
-        for index, offsets in _all_in(queue, states) if ids is None else _named(queue, ids, states, action).items():
-            change(queue, index, offsets)
-            count += len(offsets)
-            queue.wake()
+    intake, count, lasts = served.intake, 0, _last_offsets(served, ids, states, action)
+    while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
+        for index, offset in lasts.items():
+            await intake.read_through(index, offset)
+        async with intake.lock, served.dead_letters.lock:
+            served.queue.topic()
             if ids is None:
-                await asyncio.sleep(0)
-    return count
+                for index, offsets in _all_in(served, states, action):
+                    change(served, index, offsets)
+                    count += len(offsets)
+                    served.queue.wake()
+                    await asyncio.sleep(0)
+            if not any(starmap(intake.can_read, lasts.items())):
+                for index, offsets in _named(served, ids or [], states, action).items():
+                    change(served, index, offsets)
+                    count += len(offsets)
+                served.queue.wake()
+                return count
 
 
-def _all_in(queue: Queue, states: Collection[JobState]) -> Iterator[tuple[int, list[int]]]:
+def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> Iterator[tuple[int, list[int]]]:
     """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
-    for index, jobs in list(queue.state.partitions.items()):
-        lists: list[JobList] = []
-        lists += jobs.due if JobState.READY in states else []
-        lists += [jobs.delayed] if JobState.DELAYED in states else []
-        lists += jobs.dead.values() if JobState.DEAD in states else []
-        start = 0
-        while some := list(islice(merge(*[one.entries(start) for one in lists]), _JOBS_PER_STEP)):
-            yield index, [offset for offset, _, _ in some]
-            start = some[-1][0] + 1
+    state = served.queue.state
+    for index in range(served.queue.topic().partition_count):
+        jobs, start = state.partitions[index], 0
+        end = jobs.cursor if action == _RETRIED else NEVER
+        while some := sorted(
+            [offset for one in _lists(served, index, states) for offset in one.offsets_in(start, end, JOBS_PER_STEP)]
+        )[:JOBS_PER_STEP]:
+            yield index, some
+            start = some[-1] + 1
         if JobState.DEAD in states:
-            yield index, sorted([offset for offset in jobs.failed if not queue.state.is_moving(index, offset)])
+            moving = state.move.offsets if state.move is not None and state.move.partition == index else ()
+            failed = sorted(jobs.failed.keys() - moving)
+            yield from ((index, failed[at : at + JOBS_PER_STEP]) for at in range(0, len(failed), JOBS_PER_STEP))
 
 
-def _named(queue: Queue, ids: list[JobId], states: Collection[JobState], action: str) -> dict[int, list[int]]:
+def _named(served: ServedQueue, ids: list[JobId], states: Collection[JobState], action: str) -> dict[int, list[int]]:
     """The offsets of these jobs by partition. Raises: UnknownJob, JobFinished, WrongJobState."""
-    named: dict[int, list[int]] = {}
+    queue, named = served.queue, dict[int, list[int]]()
     for id in sorted(set(ids)):
         job, jobs = f"job {id} of topic {queue.state.topic}", queue.state.partitions.get(id.partition)
-        if jobs is None or not jobs.has_read(id.offset):
+        if jobs is None:
             raise UnknownJob(f"there is no {job}")
-        if (state := jobs.state_of(id.offset)) is None:
+        if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
+            state = jobs.state_of(id.offset)
+        else:
+            state = _held_state(served.intake.held_back.jobs(id.partition) or HeldJobs(0), id.offset, job, action)
+        if state is None:
             raise JobFinished(job)
         if state not in states:
             raise WrongJobState(job, state, action)
-        if queue.state.is_moving(*id):
+        if state is JobState.DEAD and queue.state.is_moving(*id):
             raise WrongJobState(job, "on its way to the dead-letter topic", action)
         named.setdefault(id.partition, []).append(id.offset)
     return named
+
+
+def _held_state(held: HeldJobs, offset: int, job: str, action: str) -> JobState:
+    """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState."""
+    if any(one.state_of(offset) for one in held.undecided.values()):
+        raise WrongJobState(job, "part of an open transaction", action)
+    if (state := held.state_of(offset)) is None:
+        raise UnknownJob(f"there is no {job}")
+    if action == _RETRIED:
+        raise WrongJobState(job, "behind an open transaction", action)
+    return state

@@ -30,13 +30,9 @@ class Damage:
         self.report()
 
     def note(self, index: int, damaged: Range) -> None:
-        """Set the ready jobs of a range aside, except those that have a dead letter to stand in for them."""
+        """Set ready jobs of a range aside. If there are very many, the others follow when workers ask for them."""
         self._ranges[index].add(damaged)
-        jobs = self._partitions[index]
-        offsets = sorted([*jobs.ready.offsets_in(*damaged), *jobs.blocked.offsets_in(*damaged)])
-        for revived in jobs.revived.values():
-            offsets = [offset for offset in offsets if revived.get(offset) is None]
-        self._queue.set_aside(index, offsets)
+        self._queue.set_some_aside(index, damaged)
 
     def around(self, index: int, offset: int) -> Range | None:
         """The known unreadable range that has this offset."""
@@ -94,15 +90,12 @@ class Damage:
 
     def _forget(self, index: int, damaged: Range) -> None:
         self._ranges[index].discard(damaged)
-        jobs = self._partitions[index]
-        if offsets := jobs.unreadable.offsets_in(*damaged):
-            jobs.ready.add(jobs.unreadable.pop(offsets))
-            self._queue.forget_order()
+        self._queue.take_back(index, damaged)
 
 
 def _has_jobs(jobs: PartitionState, damaged: Range) -> bool:
     start, end = damaged
-    firsts = [next(waiting.entries(start), (NEVER,))[0] for waiting in jobs.waiting]
+    firsts = [waiting.first_offset(start) for waiting in jobs.waiting]
     return (
         min(jobs.cursor, *firsts) < end
         or any(gap.start < end and start < gap.end for gap in jobs.gaps)

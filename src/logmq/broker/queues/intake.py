@@ -13,7 +13,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from logmq.broker.queues.backlog import Backlog
 from logmq.broker.queues.damage import Damage
+from logmq.broker.queues.held_back import HeldBack
+from logmq.broker.queues.isolation import Isolation
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.key_order import KeyOrder
@@ -24,7 +27,6 @@ from logmq.broker.queues.state import Anchor, Failure, Purged, Range, Scanned
 from logmq.errors import (
     Damaged,
     LogMQError,
-    NotLeader,
     OffsetOutOfRange,
     PartitionUnreadable,
     Unavailable,
@@ -45,7 +47,9 @@ _READ_AHEAD_MIN = 1_000
 _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
 """A queue without workers reads its topic this often at most, rather than after every commit."""
-_KEYS_AT_ONCE = 2_000
+_KEYS_AT_ONCE = 500
+_IDS_AT_ONCE = 20_000
+"""Deduplication ids that are forgotten in one step."""
 
 
 class Intake:
@@ -56,6 +60,9 @@ class Intake:
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
         self.taken_s = float("-inf")
         """When a worker last asked for jobs."""
+        self.backlog = Backlog(queue)
+        self.held_back = HeldBack(queue, self.backlog)
+        self.isolation = Isolation(queue, self.backlog)
         self._queue = queue
         self._damage = damage
         self._state = queue.state
@@ -65,8 +72,6 @@ class Intake:
         """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
         self._read_ms: dict[int, int] = {}
         """For each partition, the time of the message that was read last."""
-        self._frame_size = 100.0
-        """The average size of the last messages of a plain topic."""
         self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
         """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
         self._task = asyncio.ensure_future(self._follow())
@@ -77,17 +82,6 @@ class Intake:
 
     # -- where the partitions stand ----------------------------------------------------------------------------------
 
-    def _bounds(self, index: int) -> Bounds | None:
-        """None if another broker leads the partition and has not been asked yet."""
-        try:
-            return self._broker.records.bounds(TopicPartition(self._state.topic, index))
-        except NotLeader:
-            return None
-
-    def end_of(self, bounds: Bounds) -> int:
-        """The offset up to which the queue may read a partition."""
-        return bounds.high_watermark if self._queue.settings.reads_uncommitted else bounds.last_stable_offset
-
     def _position(self, index: int) -> int:
         """The offset that is read next: the cursor, or one in a gap before it."""
         jobs = self._state.partitions[index]
@@ -97,18 +91,16 @@ class Intake:
         """Those of these partitions that may have unread messages."""
         behind = []
         for index in indexes:
-            bounds = self._bounds(index)
-            if bounds is None or self._position(index) < self.end_of(bounds):
+            bounds = self.backlog.bounds(index)
+            if bounds is None or self._position(index) < self.backlog.end_of(bounds):
                 behind.append(index)
             else:
                 self._arrived_ms[index] = self._clock.now_ms()
         return behind
 
     def unread_count(self, topic: TopicMetadata, index: int) -> int:
-        """About how many messages of a partition have not been read yet."""
-        bounds, jobs = self._bounds(index), self._state.partitions[index]
-        count = (0 if bounds is None else bounds.lag(jobs.cursor)) + sum([end - start for start, end in jobs.gaps])
-        return -int(-count // self._frame_size) if topic.format is Format.PLAIN else count
+        """About how many messages of a partition have not been looked at yet."""
+        return self.backlog.count(topic, index) + self.held_back.unread_count(index)
 
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
         """The partitions in which the queue reads ahead."""
@@ -141,7 +133,7 @@ class Intake:
                 await self.refresh()
         indexes = range(queue.topic().partition_count) if partitions is None else partitions
         behind = self._behind(indexes)
-        ends = {index: self.end_of(bounds) for index in behind if (bounds := self._bounds(index))}
+        ends = {index: self.backlog.end_of(bounds) for index in behind if (bounds := self.backlog.bounds(index))}
         while behind:
             await self._read(behind)
             if queue.ready_count(partitions) >= count:
@@ -154,52 +146,72 @@ class Intake:
         """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
         topic = await self.refresh()
         for index in range(topic.partition_count):
-            end = self.end_of(self._bounds(index) or Bounds(0, 0, 0, 0))
+            end = self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
             while self._position(index) < end and self._has_capacity(topic, index):
                 await self._read([index])
                 await asyncio.sleep(0)
+            await self.held_back.read(index)
+        await self.isolation.sweep()
+        await self.backlog.measure(topic, again=True)
 
     async def read_latest(self) -> None:
         """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
-        if behind := self._behind(self._with_capacity(self._queue.topic())):
+        topic = self._queue.topic()
+        if behind := self._behind(self._with_capacity(topic)):
             await self._read(behind)
+        for index in range(topic.partition_count):
+            await self.held_back.read(index, chunk_count=1)
+        await self.backlog.measure(topic, again=False)
+
+    def can_read(self, index: int, offset: int) -> bool:
+        """Whether a partition has unread messages up to this offset that the queue could read now."""
+        return self._position(index) <= offset and bool(self._behind([index]))
 
     async def read_through(self, index: int, offset: int) -> None:
         """Read a partition up to and including this offset, or to its end. Raises: as `fill`."""
-        while self._position(index) <= offset and self._behind([index]):
+        while self.can_read(index, offset):
             await self._read([index])
             await asyncio.sleep(0)
+        await self.held_back.read(index, through=offset)
 
     async def read_keys(self, read_messages: ReadMessages) -> None:
-        """Build the chains of keys from the messages of all unfinished jobs. Raises: as `fill`."""
+        """Put all unfinished jobs into the chains of their keys. If it is cancelled, the next call continues.
+
+        Raises: as `fill`.
+        """
         queue = self._queue
-        async with self.lock:
-            if queue.order is not None:
-                return
-            keys = {index: await self._keys_of(index, read_messages) for index in list(self._state.partitions)}
-            if not queue.settings.is_ordered:  # it was turned off meanwhile
-                return
-            queue.order = defaultdict(KeyOrder)
-            for index, key_of in keys.items():
-                for offset in self._unfinished(index):  # again, as some may have finished meanwhile
-                    if offset in key_of:
-                        queue.order[index].add(offset, key_of[offset])
-                queue.block_followers(index, key_of)
-
-    def _unfinished(self, index: int) -> list[int]:
-        """The running jobs, which come first in their chains, and then the waiting ones."""
-        jobs = self._state.partitions[index]
-        return sorted(jobs.running) + sorted([entry[0] for waiting in jobs.waiting for entry in waiting.entries()])
-
-    async def _keys_of(self, index: int, read_messages: ReadMessages) -> dict[int, bytes]:
-        offsets, position, keys = sorted(self._unfinished(index)), 0, {}
-        while position < len(offsets):
-            some = offsets[position : position + _KEYS_AT_ONCE]
-            records = await read_messages(index, some)
-            keys.update({offset: one.key for offset, one in records.items() if one and one.key is not None})
-            position += len(records)
+        while queue.lacks_keys:
+            async with self.lock:
+                if queue.order is None and queue.settings.is_ordered:
+                    queue.order = defaultdict(KeyOrder)
+                    for index, jobs in self._state.partitions.items():
+                        queue.order[index].note_unread(0, jobs.cursor)
+                for index, order in (queue.order or {}).items():
+                    if order.unread is not None:
+                        await self._read_some_keys(index, order, order.unread, read_messages)
+                        break
             await asyncio.sleep(0)
-        return keys
+
+    async def _read_some_keys(self, index: int, order: KeyOrder, unread: Range, read_messages: ReadMessages) -> None:
+        queue, jobs = self._queue, self._state.partitions[index]
+        lists = jobs.ready, jobs.blocked, jobs.delayed
+        offsets = [offset for offset in jobs.running if unread.start <= offset < unread.end]
+        offsets += [offset for waiting in lists for offset in waiting.offsets_in(*unread, _KEYS_AT_ONCE)]
+        offsets = sorted(offsets)[:_KEYS_AT_ONCE]
+        end = offsets[-1] + 1 if len(offsets) == _KEYS_AT_ONCE else unread.end
+        lacking = [offset for offset in offsets if offset not in order]
+        records = await read_messages(index, lacking) if lacking else {}
+        if (queue.order or {}).get(index) is not order:
+            return
+        for offset, record in records.items():
+            is_unfinished = offset in jobs.running or any(waiting.get(offset) for waiting in lists)
+            if is_unfinished and record is not None and record.key is not None:
+                order.add(offset, record.key, jobs.running)
+        jobs.ready.add(jobs.blocked.pop([offset for offset in records if not order.is_follower(offset)]))
+        queue.block_followers(index, records)
+        if order.unread is unread:  # otherwise more jobs have come back meanwhile
+            end = lacking[len(records)] if len(records) < len(lacking) else end
+            order.unread = Range(end, unread.end) if end < unread.end else None
 
     # -- in the background -------------------------------------------------------------------------------------------
 
@@ -241,6 +253,7 @@ class Intake:
         """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
         self._arrived_ms.clear()
         self._read_ms.clear()
+        self.held_back.forget()
         self._interrupt()
 
     def _interrupt(self) -> None:
@@ -252,8 +265,10 @@ class Intake:
         """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
         topic, state = self._queue.topic(), self._state
         self.watch_again()
+        self.held_back.tidy()
+        self.isolation.release()
         for index, jobs in state.partitions.items():
-            start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
+            start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
             self._damage.forget_before(index, start)
             if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
                 before = jobs.waiting_count
@@ -261,10 +276,15 @@ class Intake:
                 self._queue.forget_order()
                 self.report_lost(before - jobs.waiting_count, f"partition {index} was cut off at offset {start}")
         self._damage.report()
+        self._forget_old_ids(topic, _IDS_AT_ONCE)
+
+    def _forget_old_ids(self, topic: TopicMetadata, count_max: int) -> None:
         behind = self._behind(range(topic.partition_count))
         horizon_ms = min([self._read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
-        ids, oldest_ms = state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
-        while ids and next(iter(ids.values())) <= oldest_ms:
+        ids, oldest_ms = self._state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
+        for _ in range(min(count_max, len(ids))):
+            if next(iter(ids.values())) > oldest_ms:
+                break
             ids.popitem(last=False)
 
     def report_lost(self, count: int, cause: str) -> None:
@@ -294,11 +314,11 @@ class Intake:
             raise failure
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
-        queue, jobs, bounds = self._queue, self._state.partitions[index], self._bounds(index)
+        queue, jobs, bounds = self._queue, self._state.partitions[index], self.backlog.bounds(index)
         unread, reader = self._damage.unread(index), queue.context.reader
-        cursor = unread.start
+        cursor, uncommitted = unread.start, queue.settings.reads_uncommitted
         try:
-            window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=queue.settings.reads_uncommitted)
+            window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted)
         except Damaged as error:
             self._skip_damaged(index, damaged_range(error, cursor))
             return
@@ -307,16 +327,20 @@ class Intake:
             self.report_lost(end - cursor, f"in partition {index}, {error}")
             queue.log.change(self._progress(index, unread, end))
             return
-        if window.is_plain and window.offsets:
-            self._frame_size = len(window.chunk.data) / len(window.offsets)
+        self.backlog.note_read(index, window)
+        if uncommitted:
+            self.isolation.note_uncommitted(index, window)
         was_empty = not jobs.ready.count
         async for found, next_offset in scan(window, unread, needs_keys=queue.order is not None):
             queue.topic()  # it may have been replaced while it was read
             end = max(cursor, next_offset)
             if end == cursor and bounds is not None and topic.format is Format.PLAIN:
-                end = max(cursor, self.end_of(bounds))  # the cursor was set into the middle of the last frame
+                end = max(cursor, self.backlog.end_of(bounds))  # the cursor was set into the middle of the last frame
             anchors = self._anchors(index, window) if next_offset == window.chunk.next_offset else None
+            id_count = len(self._state.dedup_ids)
             self._enter(self._progress(index, unread, end, anchors), found)
+            if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
+                self._forget_old_ids(topic, len(self._state.dedup_ids) - id_count)
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
@@ -345,13 +369,13 @@ class Intake:
         latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
         if latest is None:
             return None
-        start = bounds.log_start_offset if (bounds := self._bounds(index)) else 0
+        start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
         kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
         return [kept[0] if kept else window.anchor(0) or latest, latest]
 
     def _enter(self, progress: Scanned, found: list[Found]) -> None:
         queue, index, now_ms = self._queue, progress.partition, self._clock.now_ms()
-        ready, delayed = Columns(), Columns()
+        jobs, ready, delayed = self._state.partitions[index], Columns(), Columns()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
         arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0
@@ -364,16 +388,16 @@ class Intake:
             if isinstance(item, Run):
                 ready.append_run(item.offsets, arrived_ms)
             elif item.error:
-                failed[item.offset] = Failure(0, item.error, now_ms)
+                failed[item.first_offset] = Failure(0, item.error, now_ms)
             elif item.dedup_id is not None and self._is_duplicate(item.dedup_id, arrived_ms, ids):
                 queue.counters.duplicates += 1
             else:
                 if item.due_ms is not None and item.due_ms > now_ms:
-                    delayed.append(item.offset, item.due_ms)
+                    delayed.append(item.first_offset, item.due_ms)
                 else:
-                    ready.append(item.offset, max(arrived_ms, item.due_ms or 0))
-                if queue.order is not None and item.key is not None:
-                    queue.order[index].add(item.offset, item.key)
+                    ready.append(item.first_offset, max(arrived_ms, item.due_ms or 0))
+                if queue.order is not None and item.key is not None and not jobs.cancelled.get(item.first_offset):
+                    queue.order[index].add(item.first_offset, item.key, jobs.running)
         self._read_ms[index] = arrived_ms
         queue.log.change(replace(progress, ready=ready.pack(), delayed=delayed.pack(), dedup_ids=ids, failed=failed))
         if queue.order is not None:

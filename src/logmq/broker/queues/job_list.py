@@ -17,7 +17,8 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import heappop, heappush
-from itertools import count, takewhile
+from itertools import count
+from operator import attrgetter
 from typing import TypeAlias
 
 NEVER = (1 << 63) - 1
@@ -26,7 +27,7 @@ Entry: TypeAlias = tuple[int, int, int]
 """A job's offset, value and attempts."""
 
 _BLOCK_COUNT = 512
-_PACKED_BLOCKS = 64
+_PACKED_BLOCKS = 16
 _ENTRY_SIZE = 18
 
 
@@ -40,7 +41,7 @@ class Columns:
         self.values = array("q", values)
         self.attempts = array("H", attempts)
         self.wake = NEVER
-        """In a `DueList`, a time that is not later than any of the values."""
+        """In a list, a lower bound on the values."""
 
     def append(self, offset: int, value: int, attempts: int = 0) -> None:
         """Add a job after the others."""
@@ -60,6 +61,12 @@ class Columns:
         self.values += other.values[start:stop]
         self.attempts += other.attempts[start:stop]
         return self
+
+    def insert(self, index: int, other: Columns, start: int, stop: int) -> None:
+        """Insert a slice of other jobs."""
+        self.offsets[index:index] = other.offsets[start:stop]
+        self.values[index:index] = other.values[start:stop]
+        self.attempts[index:index] = other.attempts[start:stop]
 
     def delete(self, start: int, stop: int) -> None:
         """Remove a slice."""
@@ -90,7 +97,7 @@ class Columns:
 class JobList:
     """A map from offsets to a value and a number of attempts."""
 
-    __slots__ = ("_blocks", "_firsts", "count")
+    __slots__ = ("_blocks", "_firsts", "_frozen", "count")
 
     def __init__(self) -> None:
         self.count = 0
@@ -98,22 +105,48 @@ class JobList:
         """None of them is empty."""
         self._firsts: list[int] = []
         """For each block, an offset that is above those of the previous block and not above its own."""
+        self._frozen: dict[Columns, Columns] | None = None
+        """The blocks that `packed` has yet to return, each with itself or with a copy from before it was changed."""
 
-    def first_offset(self) -> int:
-        """The lowest offset; NEVER if there is none."""
-        return self._blocks[0].offsets[0] if self._blocks else NEVER
+    def first_offset(self, start: int = 0) -> int:
+        """The lowest offset from `start` on; NEVER if there is none."""
+        if not self._blocks:
+            return NEVER
+        return next(iter(self.offsets_in(start, NEVER, 1)), NEVER) if start else self._blocks[0].offsets[0]
 
     def lowest_value(self) -> int:
-        """The lowest value; NEVER if there is none. It looks at every job."""
-        return min([min(block.values) for block in self._blocks], default=NEVER)
+        """The lowest value; NEVER if there is none."""
+        lowest = NEVER
+        for block in sorted(self._blocks, key=attrgetter("wake")):
+            if block.wake >= lowest:
+                break
+            block.wake = min(block.values)
+            lowest = min(lowest, block.wake)
+        return lowest
 
     def highest_value(self) -> int:
         """The highest value; -1 if there is none. It looks at every job."""
         return max([max(block.values) for block in self._blocks], default=-1)
 
-    def offsets_in(self, start: int, end: int) -> list[int]:
-        """The offsets in `[start, end)`."""
-        return list(takewhile(lambda offset: offset < end, (entry[0] for entry in self.entries(start))))
+    def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
+        """The first offsets in `[start, end)`."""
+        offsets: list[int] = []
+        for number, first, stop in self._slices(start, end):
+            offsets += self._blocks[number].offsets[first : min(stop, first + count_max - len(offsets))]
+            if len(offsets) >= count_max:
+                break
+        return offsets
+
+    def count_in(self, start: int, end: int) -> int:
+        """How many jobs have offsets in `[start, end)`."""
+        return sum([stop - first for _, first, stop in self._slices(start, end)])
+
+    def _slices(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
+        """The number of each block that may have offsets in `[start, end)`, and the indexes between which they lie."""
+        for number in range(max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end)):
+            offsets = self._blocks[number].offsets
+            first = bisect_left(offsets, start)
+            yield number, first, bisect_left(offsets, end, first)
 
     def front(self, count_max: int) -> tuple[list[int], list[int]]:
         """The offsets and attempts of the first jobs."""
@@ -147,56 +180,70 @@ class JobList:
         return number, index if index < len(offsets) and offsets[index] == offset else -1
 
     def packed(self) -> Iterator[bytes]:
-        """All jobs, in pieces of about half a megabyte."""
-        for start in range(0, len(self._blocks), _PACKED_BLOCKS):
-            piece = Columns()
-            for block in self._blocks[start : start + _PACKED_BLOCKS]:
-                piece.extend(block)
-            yield piece.pack()
+        """The jobs that it has now, in pieces. The list may change meanwhile, but only one such iterator is valid."""
+        if not self._blocks:
+            return iter(())
+        self._frozen = {block: block for block in self._blocks}
+        return _pieces(self._frozen)
+
+    def _changing(self, number: int) -> Columns:
+        """A block that is about to be changed."""
+        block = self._blocks[number]
+        if self._frozen and self._frozen.get(block) is block:
+            self._frozen[block] = Columns().extend(block)
+        return block
 
     # -- adding ------------------------------------------------------------------------------------------------------
 
     def add(self, jobs: Columns) -> None:
-        """Add jobs that the list does not have. It is fastest if they come after all others."""
-        total = len(jobs.offsets)
-        if total and self._blocks and jobs.offsets[0] <= self._blocks[-1].offsets[-1]:
-            for entry in jobs.entries():
-                self.put(*entry)
-            return
-        start = 0
-        while start < total:
-            if not self._blocks or len(self._blocks[-1].offsets) >= _BLOCK_COUNT:
-                self._blocks.append(Columns())
-                self._firsts.append(jobs.offsets[start])
-            block = self._blocks[-1]
-            stop = start + _BLOCK_COUNT - len(block.offsets)
-            self._grown(block.extend(jobs, start, stop), jobs.values[start:stop])
+        """Add jobs that the list does not have. It is fastest for runs that have none of its own jobs between them."""
+        offsets, start = jobs.offsets, 0
+        while start < len(offsets):
+            number, index = self._place(offsets[start])
+            block = self._changing(number)
+            if index < len(block.offsets):
+                following = block.offsets[index]
+            else:
+                following = self._firsts[number + 1] if number + 1 < len(self._firsts) else NEVER
+            stop = bisect_left(offsets, following, start, min(len(offsets), start + _BLOCK_COUNT))
+            block.insert(index, jobs, start, stop)
+            self._added(number, jobs.values[start:stop])
             start = stop
-        self.count += total
 
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
-        if not self._blocks:
-            self._blocks.append(Columns())
-            self._firsts.append(offset)
-        self._firsts[0] = min(self._firsts[0], offset)
-        number = bisect_right(self._firsts, offset) - 1
-        block = self._blocks[number]
-        index = bisect_left(block.offsets, offset)
+        number, index = self._place(offset)
+        block = self._changing(number)
         block.offsets.insert(index, offset)
         block.values.insert(index, value)
         block.attempts.insert(index, attempts)
-        self.count += 1
-        self._grown(block, (value,))
+        self._added(number, (value,))
+
+    def _place(self, offset: int) -> tuple[int, int]:
+        """The number of the block for a new job, and its index there."""
+        blocks, firsts = self._blocks, self._firsts
+        if not blocks or (offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT):
+            blocks.append(Columns())
+            firsts.append(offset)
+        elif offset < firsts[0]:
+            firsts[0] = offset
+        number = bisect_right(firsts, offset) - 1
+        return number, bisect_left(blocks[number].offsets, offset)
+
+    def _added(self, number: int, values: Sequence[int]) -> None:
+        """Called after a block has received these values."""
+        block = self._blocks[number]
+        self.count += len(values)
+        self._lower(block, min(values))
         if len(block.offsets) >= 2 * _BLOCK_COUNT:
             second = Columns().extend(block, _BLOCK_COUNT)
             block.delete(_BLOCK_COUNT, len(block.offsets))
             self._blocks.insert(number + 1, second)
             self._firsts.insert(number + 1, second.offsets[0])
-            self._grown(second, second.values)
+            self._lower(second, min(second.values))
 
-    def _grown(self, block: Columns, values: Sequence[int]) -> None:
-        """Called after a block has received these values."""
+    def _lower(self, block: Columns, value: int) -> None:
+        block.wake = min(block.wake, value)
 
     # -- removing ----------------------------------------------------------------------------------------------------
 
@@ -226,18 +273,50 @@ class JobList:
         self.remove(found.offsets.tolist())
         return found
 
+    def pop_one(self, offset: int) -> Entry | None:
+        """Remove and return a job, if the list has it."""
+        number, index = self._find(offset)
+        if index < 0:
+            return None
+        entry = offset, self._blocks[number].values[index], self._blocks[number].attempts[index]
+        self._delete(number, index, index + 1)
+        return entry
+
+    def pop_range(self, start: int, end: int = NEVER) -> Columns:
+        """Remove and return the jobs with offsets in `[start, end)`."""
+        found = Columns()
+        for number, first, stop in self._slices(start, end):
+            found.extend(self._blocks[number], first, stop)
+        self.remove_range(start, end)
+        return found
+
     def remove_range(self, start: int, end: int = NEVER) -> None:
         """Remove the jobs with offsets in `[start, end)`."""
-        for number in reversed(range(max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end))):
-            offsets = self._blocks[number].offsets
-            self._delete(number, bisect_left(offsets, start), bisect_left(offsets, end))
+        low, high = max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end)
+        if high - low > 2:  # the blocks between the first and the last go whole
+            for block in self._blocks[low + 1 : high - 1]:
+                self.count -= len(block.offsets)
+                block.wake = NEVER
+            del self._blocks[low + 1 : high - 1], self._firsts[low + 1 : high - 1]
+        for number, first, stop in reversed(list(self._slices(start, end))):
+            self._delete(number, first, stop)
 
     def _delete(self, number: int, start: int, stop: int) -> None:
-        block = self._blocks[number]
+        block = self._changing(number)
         block.delete(start, stop)
         self.count -= stop - start
         if not block.offsets:
             del self._blocks[number], self._firsts[number]
+
+
+def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
+    blocks = list(frozen)
+    for start in range(0, len(blocks), _PACKED_BLOCKS):
+        piece = Columns()
+        for block in blocks[start : start + _PACKED_BLOCKS]:
+            piece.extend(frozen.pop(block))
+        yield piece.pack()
+    frozen.clear()
 
 
 class DueList(JobList):
@@ -251,10 +330,10 @@ class DueList(JobList):
         """Blocks by their `wake`. An item whose time is not its block's `wake` any more is ignored."""
         self._numbers = count()
 
-    def _grown(self, block: Columns, values: Sequence[int]) -> None:
-        if (earliest := min(values)) < block.wake:
-            block.wake = earliest
-            heappush(self._heap, (earliest, next(self._numbers), block))
+    def _lower(self, block: Columns, value: int) -> None:
+        if value < block.wake:
+            block.wake = value
+            heappush(self._heap, (value, next(self._numbers), block))
 
     def wake_ms(self) -> int:
         """A time that is not later than any due time; NEVER if the list is empty."""
@@ -291,4 +370,4 @@ class DueList(JobList):
         time_ms, _, block = heappop(self._heap)
         if time_ms == block.wake and block.offsets:
             block.wake = NEVER
-            self._grown(block, block.values)
+            self._lower(block, min(block.values))

@@ -2,40 +2,98 @@
 
 The unfinished jobs of a key form a chain, of which only the first may run. The chains are kept in memory only: they are
 rebuilt from the messages when a queue is loaded. Messages without a key are in no chain.
+
+All chains are one sorted sequence of numbers, in blocks, so a job can join its chain at any place, and no operation
+takes longer for a long chain or for many keys. A job's number is its *link*:
+
+    hash of the key (63 bits) | 0 if the job leads, else 1 | offset (63 bits)
+
+A job *leads* if it was running when an earlier job joined its chain, such as a dead job that is sent back.
 """
 
 from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Container
+
+from logmq.broker.queues.job_list import NEVER, JobList
+from logmq.broker.queues.state import Range
+
+_BLOCK_COUNT = 512
+_IN_TURN = 1 << 63
 
 
 class KeyOrder:
     """The chains of one partition."""
 
-    __slots__ = ("_key_of", "_last_of", "_next_of", "followers")
+    __slots__ = ("_blocks", "_firsts", "_hashes", "unread")
 
     def __init__(self) -> None:
-        self.followers: set[int] = set()
-        """The offsets of the jobs that are not the first of their chain."""
-        self._key_of: dict[int, int] = {}
-        self._last_of: dict[int, int] = {}
-        self._next_of: dict[int, int] = {}
+        self.unread: Range | None = None
+        """The offsets within which jobs may be missing from their chains, because their keys have not been read."""
+        self._hashes = JobList()
+        """For each job, the hash of its key, and 1 as its attempts if it leads."""
+        self._blocks: list[list[int]] = [[]]
+        """The links in ascending order. Only the first block may be empty."""
+        self._firsts = [0]
+        """For each block, a number that is above the links of the previous block and not above its own."""
 
-    def add(self, offset: int, key: bytes) -> None:
-        """Put a job at the end of its key's chain."""
-        hashed = self._key_of[offset] = hash(key)  # keys with the same hash merely wait for each other
-        if (previous := self._last_of.get(hashed)) is not None:
-            self._next_of[previous] = offset
-            self.followers.add(offset)
-        self._last_of[hashed] = offset
+    def __contains__(self, offset: int) -> bool:
+        return self._hashes.get(offset) is not None
+
+    def note_unread(self, start: int, end: int) -> None:
+        """Note that the jobs with offsets in `[start, end)` have to join their chains."""
+        known = self.unread or Range(start, end)
+        self.unread = Range(min(start, known.start), max(end, known.end))
+
+    def add(self, offset: int, key: bytes, running: Container[int]) -> None:
+        """Put a job into its key's chain, by its offset. Jobs that are `running` stay ahead of the others."""
+        hashed = hash(key) & NEVER  # keys with the same hash merely wait for each other
+        first = self._first(hashed) if running else None
+        if first is not None and first > offset and first in running:
+            self._remove(first)
+            self._insert(first, hashed, leads=True)
+        self._insert(offset, hashed, leads=offset in running)
+
+    def is_follower(self, offset: int) -> bool:
+        """Whether a job has to wait for another one of its key."""
+        entry = self._hashes.get(offset)
+        return entry is not None and self._first(entry[1]) != offset
 
     def finish(self, offset: int) -> int | None:
-        """Take a job out of its chain. Returns the offset of the job that has become the first, if any."""
-        hashed = self._key_of.pop(offset, None)
-        if hashed is None or offset in self.followers:
-            return None  # a cancelled follower stays linked, and is skipped when its turn comes
-        while (following := self._next_of.pop(offset, None)) is not None:
-            self.followers.remove(following)
-            if following in self._key_of:
-                return following
-            offset = following
-        del self._last_of[hashed]
-        return None
+        """Take a job out of its chain. Returns the offset of the job that is the first now, if any."""
+        hashed = self._remove(offset)
+        return None if hashed is None else self._first(hashed)
+
+    def _first(self, hashed: int) -> int | None:
+        lowest = hashed << 64
+        number = bisect_right(self._firsts, lowest) - 1
+        block = self._blocks[number]
+        if (index := bisect_left(block, lowest)) == len(block):
+            if number + 1 == len(self._blocks):
+                return None
+            block, index = self._blocks[number + 1], 0
+        return block[index] & NEVER if block[index] >> 64 == hashed else None
+
+    def _insert(self, offset: int, hashed: int, *, leads: bool) -> None:
+        self._hashes.put(offset, hashed, leads)
+        link = hashed << 64 | (offset if leads else _IN_TURN | offset)
+        number = bisect_right(self._firsts, link) - 1
+        block = self._blocks[number]
+        insort(block, link)
+        if len(block) >= 2 * _BLOCK_COUNT:
+            self._blocks[number : number + 1] = block[:_BLOCK_COUNT], block[_BLOCK_COUNT:]
+            self._firsts.insert(number + 1, block[_BLOCK_COUNT])
+
+    def _remove(self, offset: int) -> int | None:
+        """Returns the hash of the job's key; None if it is in no chain."""
+        if (entry := self._hashes.pop_one(offset)) is None:
+            return None
+        _, hashed, leads = entry
+        link = hashed << 64 | (offset if leads else _IN_TURN | offset)
+        number = bisect_right(self._firsts, link) - 1
+        block = self._blocks[number]
+        del block[bisect_left(block, link)]
+        if number and not block:
+            del self._blocks[number], self._firsts[number]
+        return hashed

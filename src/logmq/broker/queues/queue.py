@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -30,6 +30,7 @@ from logmq.broker.queues.state import (
     Locked,
     PartitionState,
     QueueState,
+    Range,
     Requeued,
     Scanned,
 )
@@ -69,14 +70,19 @@ os.register_at_fork(after_in_child=RANDOM.seed)  # brokers that one process fork
 TOKEN_MIN = 1 << 36
 """Each time a queue is loaded, its tokens continue at a random number above this, whatever state was restored."""
 
+JOBS_PER_STEP = 2_000
+"""Jobs that are moved before other clients get their turn, in some 10 ms."""
+
 _JITTER = 0.25
 _TIMER_MAX_S = 1.0
 """A queue with delayed jobs looks at the date at least this often, since it may be set."""
 _TIMER_MIN_S = 0.005
 _SWEEP_PAUSE_S = 0.05
 """The shortest time between two searches for expired locks, which look at all running jobs."""
-_PROMOTED_BLOCKS = 16
-"""Blocks of delayed jobs that become ready in one turn of the loop."""
+_BLOCK_WEIGHT = 16
+"""Searching a block of delayed jobs takes as long as making this many jobs ready."""
+_LOCK_WEIGHT = 10
+"""Ending a lock takes as long as retrying this many of its jobs."""
 _SUSPECT_ATTEMPTS = 2
 
 
@@ -118,7 +124,7 @@ class Queue:
         self.errors: dict[JobId, str] = {}
         """Why the last attempt failed, for the jobs that failed most recently."""
         self.order: dict[int, KeyOrder] | None = None
-        """By partition. None unless the group runs keys in order and the keys have been read."""
+        """By partition. None unless the group runs keys in order and reading the keys has begun."""
         self.waiters: dict[asyncio.Future[bool], TakeRequest] = {}
         """The long polls, oldest first."""
         self.take_count = 0
@@ -137,6 +143,8 @@ class Queue:
         self._due_ms = 0
         self._expiry_s = float("inf")
         """Nothing is due, and no lock expires, before these times."""
+        self._is_promoting = False
+        """Whether more jobs are due than one turn of the loop has made ready."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
         for lock in state.locks():
@@ -181,12 +189,12 @@ class Queue:
             self.wake()
         if self._clock.monotonic() >= self._expiry_s:
             self._expire_locks()
-        if self._due_ms != NEVER and (now_ms := self._clock.now_ms()) >= self._due_ms:
-            self._promote(now_ms)
+        if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
+            self._promote()
 
     @property
     def has_due_jobs(self) -> bool:
-        """Whether the next `advance` would make more jobs ready."""
+        """Whether more jobs are about to become ready."""
         return self._due_ms <= self._clock.now_ms()
 
     def note_due(self, due_ms: int) -> None:
@@ -211,13 +219,24 @@ class Queue:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
 
-    def _promote(self, now_ms: int) -> None:
-        for jobs in self.state.partitions.values():
-            for _ in range(_PROMOTED_BLOCKS):
-                if jobs.delayed.wake_ms() > now_ms:
-                    break
-                jobs.ready.add(jobs.delayed.pop_due(now_ms))
-        self._due_ms = min([jobs.delayed.wake_ms() for jobs in self.state.partitions.values()], default=NEVER)
+    def _promote(self) -> None:
+        """Make due jobs ready, and blocked ones if keys no longer matter. It continues in the next turn if need be."""
+        now_ms, budget, partitions = self._clock.now_ms(), JOBS_PER_STEP, self.state.partitions.values()
+        for jobs in partitions:
+            if jobs.blocked.count and budget > 0 and not self.settings.is_ordered:
+                offsets = jobs.blocked.offsets_in(0, NEVER, budget)
+                jobs.ready.add(jobs.blocked.pop_range(0, offsets[-1] + 1))
+                budget -= len(offsets)
+            while budget > 0 and jobs.delayed.wake_ms() <= now_ms:
+                due = jobs.delayed.pop_due(now_ms)
+                jobs.ready.add(due)
+                budget -= _BLOCK_WEIGHT + len(due.offsets)
+        self._is_promoting = budget <= 0 and self.closed is None
+        if self._is_promoting:
+            asyncio.get_running_loop().call_soon(self._promote)
+        else:
+            self._due_ms = NEVER
+            self.note_due(min([jobs.delayed.wake_ms() for jobs in partitions], default=NEVER))
         self.wake()
 
     def _expire_locks(self) -> None:
@@ -225,8 +244,13 @@ class Queue:
         locks = self.state.locks()
         next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
         self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
-        for lock in locks:
-            for worker, offsets in lock.by_worker().items() if lock.expires_s <= now_s else ():
+        budget = JOBS_PER_STEP
+        for lock in [lock for lock in locks if lock.expires_s <= now_s]:
+            if budget <= 0:
+                self._expiry_s = now_s + _SWEEP_PAUSE_S
+                break
+            budget -= _LOCK_WEIGHT + len(lock.attempts)
+            for worker, offsets in lock.by_worker().items():
                 self.counters.expired += len(offsets)
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
                 self._retry(lock, offsets, reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
@@ -267,12 +291,15 @@ class Queue:
 
     def wake(self) -> None:
         """Wake as many long polls as it takes to hand out the available jobs. Each calls this again when it ends."""
-        if not self.waiters or (available := min(self._available(None), self.capacity())) <= 0:
+        if not self.waiters:
+            return
+        lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
+        if (available := min(self._available(None) + lacks_keys, self.capacity())) <= 0:  # a take reads the keys
             return
         woken = []
         for waiter, request in self.waiters.items():
             partitions = request.topics[self.state.topic]
-            if not waiter.done() and (partitions is None or self._available(partitions)):
+            if not waiter.done() and (partitions is None or lacks_keys or self._available(partitions)):
                 waiter.set_result(True)
                 woken.append(waiter)
                 if (available := available - request.count_max) <= 0:
@@ -285,15 +312,23 @@ class Queue:
         return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
     def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
-        """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks."""
+        """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks.
+
+        With keys in order, the queue must not lack any. If it only blocks jobs, it is worth calling again.
+        """
         jobs = self.state.partitions[index]
         taken_count = request.count_max - count_max
         count_max = min(count_max, self.capacity(), self._capacity_of(jobs))
         if count_max <= 0:
             return None
         offsets, attempts = jobs.ready.front(count_max)
-        while self.order is not None and self.block_followers(index, offsets):
+        if self.order is not None and self.block_followers(index, offsets):
+            further = jobs.ready.offsets_in(offsets[-1] + 1, NEVER, JOBS_PER_STEP)
+            self.block_followers(index, further)
+            last_checked = (further or offsets)[-1]
             offsets, attempts = jobs.ready.front(count_max)
+            count = bisect_right(offsets, last_checked)
+            del offsets[count:], attempts[count:]
         if any(attempts) and self.is_suspect(max(attempts)):
             count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
             count = count or int(not taken_count)
@@ -324,12 +359,39 @@ class Queue:
         jobs.unreadable.add(jobs.blocked.pop(offsets))
         self._unblock(index, offsets)
 
+    def set_some_aside(self, index: int, offsets: Range) -> bool:
+        """Set the first ready jobs of a range aside, unless dead letters stand in. Returns whether there were any."""
+        jobs = self.state.partitions[index]
+        some = sorted(jobs.ready.offsets_in(*offsets, JOBS_PER_STEP) + jobs.blocked.offsets_in(*offsets, JOBS_PER_STEP))
+        for revived in jobs.revived.values():
+            some = [offset for offset in some if revived.get(offset) is None]
+        self.set_aside(index, some)
+        return bool(some)
+
+    def take_back(self, index: int, offsets: Range) -> None:
+        """Make the jobs of a range ready again that were set aside."""
+        jobs = self.state.partitions[index]
+        if (back := jobs.unreadable.pop_range(*offsets)).offsets:
+            jobs.ready.add(back)
+            self.rejoin_chains(index, back.offsets)
+            self.wake()
+
     # -- keys in order -----------------------------------------------------------------------------------------------
 
+    @property
+    def lacks_keys(self) -> bool:
+        """Whether keys have to be read before the next job can be handed out."""
+        return self.settings.is_ordered and (self.order is None or any(one.unread for one in self.order.values()))
+
+    def rejoin_chains(self, index: int, offsets: Sequence[int]) -> None:
+        """Note that these jobs, in ascending order, wait again after they have left the chains of their keys."""
+        if self.order is not None:
+            self.order[index].note_unread(offsets[0], offsets[-1] + 1)
+
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
-        """Set those of these ready jobs aside that have to wait for their key. Returns whether there were any."""
+        """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
         jobs, order = self.state.partitions[index], (self.order or {}).get(index)
-        blocked = jobs.ready.pop(() if order is None else sorted(order.followers.intersection(offsets)))
+        blocked = jobs.ready.pop(() if order is None else filter(order.is_follower, offsets))
         jobs.blocked.add(blocked)
         return bool(blocked.offsets)
 
@@ -338,17 +400,13 @@ class Queue:
             return
         jobs = self.state.partitions[index]
         for offset in finished:
-            if (first := order.finish(offset)) is not None and (entry := jobs.blocked.get(first)) is not None:
-                jobs.blocked.remove([first])
+            if (first := order.finish(offset)) is not None and (entry := jobs.blocked.pop_one(first)) is not None:
                 jobs.ready.put(*entry)
 
     def forget_order(self) -> None:
         """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
         self.order = None
-        for jobs in self.state.partitions.values():
-            for piece in jobs.blocked.packed():
-                jobs.ready.add(Columns.unpack(piece))
-            jobs.blocked.remove_range(0)
+        self.note_due(0)
         self.wake()
 
     # -- acknowledgements --------------------------------------------------------------------------------------------

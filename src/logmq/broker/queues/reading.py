@@ -18,12 +18,13 @@ from msgspec import Struct
 from logmq.broker.queues.jobs import records_of
 from logmq.broker.queues.split import Split, body_of
 from logmq.broker.queues.state import Anchor, Range
+from logmq.broker.reporting.counts import GapCache
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
-from logmq.records.batches import CONTROL, LOG_APPEND_TIME, BatchHeader
+from logmq.records.batches import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL, BatchHeader
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values
 from logmq.storage.conversion import NO_TIME
@@ -73,6 +74,8 @@ class Selection(Struct):
     """Their messages are deleted, damaged or malformed."""
     malformed: dict[int, str] = {}
     """What is wrong with each of the malformed ones."""
+    transactional: list[Range] = []
+    """The batches of transactions from which messages were found."""
     damaged: list[Range] = []
     """The damaged ranges that were met."""
 
@@ -210,6 +213,8 @@ class Window:
         part = split.part(offsets, stored)
         if part.offsets:
             into.add(part.batch, part.offsets)
+            if header.attributes & TRANSACTIONAL:
+                into.transactional.append(Range(header.base_offset, header.next_offset))
         if len(part.offsets) < len(offsets):
             into.missing += sorted({*offsets}.difference(part.offsets))
             into.malformed |= part.malformed
@@ -239,6 +244,8 @@ class JobReader:
     """Reads for all queues of a broker. Belongs to the event loop's thread."""
 
     def __init__(self, broker: BrokerCore) -> None:
+        self.gaps = GapCache()
+        """For counting the messages of backlogs."""
         self._broker = broker
         self._records = broker.records
         self._positions = Positions()

@@ -20,7 +20,7 @@ from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _INLINE_COUNT_MAX = 500
 """Records that are decoded on the event loop, in some 5 ms."""
-_STEP_COUNT = 2_000
+_STEP_COUNT = 1_000
 _RUN_COUNT = 100
 """Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
 _DUE_MAX_MS = 253_402_300_799_999
@@ -34,6 +34,11 @@ class Run(NamedTuple):
     time_ms: int
 
     @property
+    def first_offset(self) -> int:
+        """That of the first message."""
+        return self.offsets[0]
+
+    @property
     def next_offset(self) -> int:
         """Where reading continues after them."""
         return self.offsets[-1] + 1
@@ -42,7 +47,7 @@ class Run(NamedTuple):
 class Message(NamedTuple):
     """A message that needs a closer look. With an `error`, its job can never run."""
 
-    offset: int
+    first_offset: int
     time_ms: int
     key: bytes | None
     due_ms: int | None = None
@@ -52,7 +57,7 @@ class Message(NamedTuple):
     @property
     def next_offset(self) -> int:
         """Where reading continues after it."""
-        return self.offset + 1
+        return self.first_offset + 1
 
 
 Found: TypeAlias = Run | Message | UnreadableBatch

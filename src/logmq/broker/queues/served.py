@@ -73,6 +73,8 @@ class ServedQueue:
                 raise UnknownPartition(topic.name, index, topic.partition_count)
         self.intake.taken_s = queue.context.clock.monotonic()
         queue.advance()
+        if queue.lacks_keys:
+            await self.intake.read_keys(self.dead_letters.messages)
         if queue.ready_count(partitions) < handout.count_left:
             try:
                 await self.intake.fill(partitions, handout.count_left)
@@ -88,13 +90,17 @@ class ServedQueue:
                     return
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
-        queue = self.queue
+        queue, ready = self.queue, self.queue.state.partitions[index].ready
         while True:
-            if queue.settings.is_ordered and queue.order is None:
+            if queue.lacks_keys:
                 await self.intake.read_keys(self.dead_letters.messages)
+            ready_count = ready.count
             lock = queue.lock_jobs(index, handout.request, handout.count_left)
             if lock is None:
-                return
+                if ready.count in {0, ready_count}:
+                    return
+                await asyncio.sleep(0)  # it has blocked jobs that wait for their keys, and there may be more
+                continue
             handout.locks.append((queue, lock))
             try:
                 selection = await self._read(topic, lock, handout.size_left)
@@ -133,6 +139,7 @@ class ServedQueue:
             self._reject_malformed(lock, selection.malformed)
         if len(selection.missing) > len(selection.malformed):
             selection = await self._replace_missing(lock, selection)
+        await self.intake.isolation.check(lock, selection)
         queue.topic()  # it may have been replaced while it was read
         if not lock.attempts.keys() >= set(selection.found):
             selection = Selection()

@@ -13,16 +13,20 @@ from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
-from itertools import islice
-from typing import Any, NamedTuple, TypeAlias
+from itertools import chain
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.limits import JOB_ENDINGS_KEPT_MAX
 
-_IDS_PER_ROW = 10_000
+K = TypeVar("K")
+V = TypeVar("V")
+
+_ITEMS_PER_ROW = 5_000
 _TOKEN_RANGES_MAX = 32
 """A queue starts a new range each time it is loaded."""
 
@@ -187,7 +191,7 @@ class Requeued(_Change, frozen=True, tag=6):
 
 
 class Finished(_Change, frozen=True, tag=7):
-    """Jobs are done, cancelled or discarded."""
+    """Jobs are done, cancelled or discarded. Those that have not been read yet come last."""
 
     partition: int
     offsets: list[int]
@@ -237,6 +241,7 @@ class PartitionState:
     __slots__ = (
         "anchors",
         "blocked",
+        "cancelled",
         "cursor",
         "dead",
         "delayed",
@@ -259,7 +264,9 @@ class PartitionState:
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
         self.unreadable = JobList()
-        """Ready, but their messages cannot be read."""
+        """Ready, but their messages are damaged, or behind an open transaction."""
+        self.cancelled = JobList()
+        """From the cursor on: messages that will not become jobs when they are read."""
         self.delayed = DueList()
         self.running: dict[int, Lock] = {}
         self.failed: dict[int, Failure] = {}
@@ -389,7 +396,7 @@ class QueueState:
                 jobs.running.update(dict.fromkeys(lock.attempts, lock))
                 self._add_token(lock.token)
             case Finished():
-                self._forget(self.partitions[change.partition], change.offsets)
+                self._finish(self.partitions[change.partition], change.offsets)
             case Scanned():
                 self._add(self.partitions[change.partition], change)
             case Requeued():
@@ -419,13 +426,24 @@ class QueueState:
         if change.delayed:
             jobs.delayed.add(Columns.unpack(change.delayed))
         jobs.failed.update(change.failed)
+        if jobs.cancelled.count:
+            if change.ready or change.delayed or change.failed:
+                jobs.take_out(jobs.cancelled.offsets_in(0, jobs.cursor))
+            jobs.cancelled.remove_range(0, jobs.cursor)
         for dedup_id, time_ms in change.dedup_ids.items():
+            self.dedup_ids.pop(dedup_id, None)  # unlike `move_to_end`, this keeps the underlying dict in order, too
             self.dedup_ids[dedup_id] = time_ms
-            self.dedup_ids.move_to_end(dedup_id)
         for ending in change.endings:
             self.endings[ending.token, ending.offset] = ending
             if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
                 self.endings.popitem(last=False)
+
+    def _finish(self, jobs: PartitionState, offsets: list[int]) -> None:
+        self._forget(jobs, offsets)
+        if offsets and offsets[-1] >= jobs.cursor:
+            unread = Columns()
+            unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
+            jobs.cancelled.add(unread)
 
     def _forget(self, jobs: PartitionState, offsets: list[int]) -> None:
         jobs.take_out(offsets)
@@ -453,13 +471,15 @@ class QueueState:
             waiting.remove_range(0, change.end)
         jobs.gaps = jobs.gaps_without(0, change.end)
         for copies in jobs.revived.values():
-            copies.remove([offset for offset, _, _ in copies.entries() if jobs.state_of(offset) is None])
+            unfinished = copies.pop(sorted([*jobs.running, *jobs.failed]) if copies.count else ())
+            copies.remove_range(0, change.end)
+            copies.add(unfinished)
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         start = change.offset if change.keeps_earlier else 0
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
-        for waiting in (*jobs.waiting, *jobs.revived.values()):
+        for waiting in (*jobs.waiting, jobs.cancelled, *jobs.revived.values()):
             waiting.remove_range(start)
         for dead in jobs.dead.values():
             dead.remove_range(change.offset)
@@ -474,23 +494,38 @@ class QueueState:
         jobs.cursor, self.version = change.offset, change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
-        """The changes that rebuild this state. It must not change while they are being iterated."""
+        """The changes that rebuild the state as it is now. It may change while they are being iterated."""
         number = self.number
-        yield Created(number, self.group, self.topic, self.topic_id, self.version, self.tokens)
-        for index, jobs in self.partitions.items():
-            for is_revived, lists in ((False, jobs.dead), (True, jobs.revived)):
-                for destination, letters in lists.items():
-                    yield from (Buried(number, index, destination, piece, is_revived) for piece in letters.packed())
-            yield from (Locked(number, lock) for lock in jobs.locks())
-            yield Scanned(number, index, jobs.cursor, failed=jobs.failed, gaps=jobs.gaps, anchors=jobs.anchors)
-            for ready in (jobs.unreadable, jobs.blocked, jobs.ready):
-                yield from (Scanned(number, index, jobs.cursor, ready=piece) for piece in ready.packed())
-            yield from (Scanned(number, index, jobs.cursor, delayed=piece) for piece in jobs.delayed.packed())
-        ids = iter(self.dedup_ids.items())
-        while piece_of_ids := dict(islice(ids, _IDS_PER_ROW)):
-            yield Scanned(number, 0, self.partitions[0].cursor, dedup_ids=piece_of_ids)
-        if self.settings is not None:
-            yield Scanned(number, 0, self.partitions[0].cursor, settings=self.settings)
-        if self.endings:
-            yield Scanned(number, 0, self.partitions[0].cursor, endings=list(self.endings.values()))
-        yield Moving(number, self.move)
+        first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
+        partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
+        cursor = self.partitions[0].cursor if self.dedup_ids or self.settings or self.endings else 0
+        ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in _in_pieces(self.dedup_ids))
+        last: list[Change] = [] if self.settings is None else [Scanned(number, 0, cursor, settings=self.settings)]
+        last += [Scanned(number, 0, cursor, endings=list(self.endings.values()))] if self.endings else []
+        return chain([first], *partitions, ids, last, [Moving(number, self.move)])
+
+
+def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Change]:
+    """The part of a snapshot for one partition. It copies now only what is quick to copy."""
+    cursor, locks, failed = jobs.cursor, jobs.locks(), _in_pieces(jobs.failed)
+    attempts = [lock.attempts.copy() for lock in locks]
+    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors)
+    buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
+    buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
+    ready = chain(jobs.unreadable.packed(), jobs.blocked.packed(), jobs.ready.packed())
+    return chain(
+        (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),
+        (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True)),
+        [position],
+        (Scanned(number, index, cursor, failed=piece) for piece in failed),
+        (Scanned(number, index, cursor, ready=piece) for piece in ready),
+        (Scanned(number, index, cursor, delayed=piece) for piece in jobs.delayed.packed()),
+        (Finished(number, index, Columns.unpack(piece).offsets.tolist()) for piece in jobs.cancelled.packed()),
+    )
+
+
+def _in_pieces(items: dict[K, V]) -> Iterator[dict[K, V]]:
+    """The items that a dictionary has now. The methods of `dict` copy an `OrderedDict` faster than its own."""
+    keys, values = list(dict.keys(items)), list(dict.values(items))
+    starts = range(0, len(keys), _ITEMS_PER_ROW)
+    return (dict(zip(keys[at : at + _ITEMS_PER_ROW], values[at : at + _ITEMS_PER_ROW], strict=True)) for at in starts)

@@ -6,14 +6,16 @@ state: it lacks only acknowledgements that were not confirmed, and jobs that wil
 
     SnapshotStart | Created, changes ... | SnapshotEnd | change | change | Created | change ...
 
-After a failed write, the log continues with a snapshot. After damage, the rows up to the next snapshot are ignored.
+A snapshot is written while the queues keep changing. Each queue is in it as it was when its turn came, and its later
+changes follow the end. After a failed write, the log continues with a snapshot. After damage, the rows up to the next
+snapshot are ignored.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 
 import msgspec
@@ -21,7 +23,7 @@ import msgspec
 from logmq.broker.queues.state import Change, Created, Deleted, QueueState
 from logmq.broker.tables.table import read_rows
 from logmq.errors import Damaged, LogMQError, Unavailable
-from logmq.limits import MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRITE_DELAY_S
+from logmq.limits import KIB, MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRITE_DELAY_S
 from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored, wait_for_capacity
@@ -47,6 +49,8 @@ decode_row = msgspec.msgpack.Decoder(Row).decode
 _APPEND_SIZE = 2 * MIB
 _ROW_WEIGHT = 64
 """Loading a row takes as long as loading this many bytes of rows."""
+_TURN_WEIGHT = 128 * KIB
+"""What is loaded or encoded before other clients get their turn."""
 _SNAPSHOT_FACTOR = 6
 """Changes take much longer to load than a snapshot of the same size, so the next one is due at a fraction of it."""
 
@@ -72,6 +76,8 @@ class StateLog:
         """The size of the rows since the last snapshot, with `_ROW_WEIGHT` for each."""
         self._snapshot_size = 0
         self._needs_snapshot = False
+        self._unsaved: set[int] = set()
+        """The queues that the snapshot in progress has not reached. It will include their changes."""
         self._last_number = 0
         self._is_failing = False
         self.is_closed = False
@@ -79,11 +85,15 @@ class StateLog:
     async def load(self) -> None:
         """Rebuild the queues from the log. Raises: Unavailable."""
         target: dict[int, QueueState] | None = self.queues
+        turn_weight = 0
         async for data in read_rows(self._store, self._partition):
             if isinstance(data, Damaged):
                 self.damage, target = data, None
                 continue
             self._weight += len(data) + _ROW_WEIGHT
+            if (turn_weight := turn_weight + len(data) + _ROW_WEIGHT) >= _TURN_WEIGHT:
+                turn_weight = 0
+                await asyncio.sleep(0)
             row = decode_row(data)
             if isinstance(row, SnapshotStart):
                 target, self._weight = {}, 0
@@ -107,7 +117,7 @@ class StateLog:
 
     def next_number(self) -> int:
         """The number for a new queue. None is used twice, as a deleted queue may still make a change."""
-        self._last_number = max([self._last_number, *self.queues]) + 1
+        self._last_number = (self._last_number or max(self.queues, default=0)) + 1
         return self._last_number
 
     def change(self, row: Created | Deleted | Change) -> None:
@@ -115,7 +125,7 @@ class StateLog:
         data = _encode(row)
         _apply(self.queues, row)
         self._weight += len(data) + _ROW_WEIGHT
-        if not self._needs_snapshot:
+        if not self._needs_snapshot and row.queue not in self._unsaved:
             self._pending.append(data)
         self._write_soon()
 
@@ -188,20 +198,29 @@ class StateLog:
             await self._append(rows)
 
     async def _write_snapshot(self) -> None:
-        rows = deque([_encode(row) for queue in self.queues.values() for row in queue.snapshot()])
-        rows.appendleft(_encode(SnapshotStart()))
-        rows.append(_encode(SnapshotEnd()))
-        self._needs_snapshot, self._weight = False, 0
-        self._snapshot_size = sum(map(len, rows)) + len(rows) * _ROW_WEIGHT
-        starts = []
-        while rows:
-            piece, size = [], 0
-            while rows and size < _APPEND_SIZE:
-                piece.append(rows.popleft())
-                size += len(piece[-1])
-            starts.append(await self._append(piece))
+        self._needs_snapshot, self._weight, self._snapshot_size = False, 0, 0
+        self._unsaved = set(self.queues)
+        starts, piece, size, turn_weight = [], [], 0, 0
+        for row in self._snapshot():
+            piece.append(_encode(row))
+            weight = len(piece[-1]) + _ROW_WEIGHT
+            size, turn_weight, self._snapshot_size = size + weight, turn_weight + weight, self._snapshot_size + weight
+            if size >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
+                starts.append(await self._append(piece))
+                piece, size = [], 0
+            elif turn_weight >= _TURN_WEIGHT:
+                turn_weight = 0
+                await asyncio.sleep(0)
         with suppress(LogMQError):  # the log keeps its length until the next snapshot
             await self._store.trim(self._partition, starts[0])
+
+    def _snapshot(self) -> Iterator[Row]:
+        yield SnapshotStart()
+        for number in sorted(self._unsaved):
+            self._unsaved.remove(number)
+            if number in self.queues:
+                yield from self.queues[number].snapshot()
+        yield SnapshotEnd()
 
     async def _append(self, rows: list[bytes]) -> int:
         """Store rows, and return the offset of the first."""

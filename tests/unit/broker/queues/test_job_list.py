@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 from random import Random
 
 import pytest
 
 from logmq.broker.queues import job_list
-from logmq.broker.queues.job_list import NEVER, Columns, DueList
+from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -20,6 +21,7 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
         start = random.randrange(200)
         some = [offset for offset in range(start, start + random.randrange(20)) if random.random() < 0.8]
         action = random.choice(["add", "add", "add", "remove", "range", "due"])
+        before, packing = sorted(model.values()), jobs.packed()
         if action == "add":
             new = Columns()
             for offset in sorted(set(some) - set(model)):
@@ -29,14 +31,17 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
         elif action == "remove":
             assert jobs.remove(some) == [offset for offset in some if model.pop(offset, None) is None]
         elif action == "range":
-            jobs.remove_range(start, start + 9)
-            model = {offset: entry for offset, entry in model.items() if not start <= offset < start + 9}
+            end = start + random.choice([9, 40])
+            inside = [offset for offset in sorted(model) if start <= offset < end]
+            assert (jobs.count_in(start, end), jobs.offsets_in(start, end, 5)) == (len(inside), inside[:5])
+            assert list(jobs.pop_range(start, end).entries()) == list(map(model.pop, inside))
         else:
             due = []
             while jobs.wake_ms() <= start:
                 due += jobs.pop_due(start).entries()
             assert sorted(due) == [model.pop(offset) for offset in sorted(model) if model[offset][1] <= start]
         expected = sorted(model.values())
+        assert [entry for piece in packing for entry in Columns.unpack(piece).entries()] == before
         assert [entry for piece in jobs.packed() for entry in Columns.unpack(piece).entries()] == expected
         assert list(jobs.entries(start)) == [entry for entry in expected if entry[0] >= start]
         assert jobs.front(7) == ([entry[0] for entry in expected[:7]], [entry[2] for entry in expected[:7]])
@@ -46,4 +51,6 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
             min(model, default=NEVER),
         )
         if random.random() < 0.2:
-            assert jobs.lowest_value() == min([entry[1] for entry in expected], default=NEVER)
+            lowest = min([entry[1] for entry in expected], default=NEVER)
+            assert jobs.lowest_value() == lowest
+            assert JobList.lowest_value(copy.deepcopy(jobs)) == lowest

@@ -1,0 +1,97 @@
+"""Counts the messages that a queue could read but has not, since it keeps only so many ready jobs in memory.
+
+That is not the difference of two offsets if they count bytes, or if compaction or transactions have left gaps.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.reading import Window
+from logmq.broker.reporting.counts import RecordCounter
+from logmq.broker.reporting.snapshots import take_snapshots
+from logmq.errors import LogMQError, NotLeader
+from logmq.limits import READ_SIZE
+from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
+from logmq.records.batches import CONTROL
+
+_FRAME_SIZE = 100
+"""Assumed for a plain topic until some of it has been read."""
+
+
+class Backlog:
+    """The unread messages of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._broker = queue.context.broker
+        self._densities: dict[int, float] = {}
+        """The unread messages per offset, for the partitions in which that has been measured."""
+
+    def bounds(self, index: int) -> Bounds | None:
+        """Those of a partition; None if another broker leads it and has not been asked yet."""
+        try:
+            return self._broker.records.bounds(TopicPartition(self._queue.state.topic, index))
+        except NotLeader:
+            return None
+
+    def end_of(self, bounds: Bounds) -> int:
+        """The offset up to which the queue may read a partition."""
+        return bounds.high_watermark if self._queue.settings.reads_uncommitted else bounds.last_stable_offset
+
+    def count(self, topic: TopicMetadata, index: int) -> int:
+        """How many messages of a partition are unread. It is an estimate, except right after `measure`."""
+        jobs, bounds = self._queue.state.partitions[index], self.bounds(index)
+        length = 0 if bounds is None else self._length(index, bounds)
+        if not length and not jobs.gaps:
+            return 0
+        density = self._densities.get(index, 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1)
+        damaged = max(1, round(density * sum([end - start for start, end in jobs.gaps]))) if jobs.gaps else 0
+        return damaged + max(0, round(density * length) - (0 if bounds is None else self._cancelled(index, bounds)))
+
+    def _cancelled(self, index: int, bounds: Bounds) -> int:
+        return self._queue.state.partitions[index].cancelled.count_in(0, self.end_of(bounds))
+
+    def _length(self, index: int, bounds: Bounds) -> int:
+        cursor = self._queue.state.partitions[index].cursor
+        if self._queue.settings.reads_uncommitted:
+            return max(0, bounds.high_watermark - max(cursor, bounds.log_start_offset))
+        return bounds.lag(cursor)
+
+    def note_read(self, index: int, window: Window) -> None:
+        """Learn from a chunk that the queue has read."""
+        if window.is_plain and window.offsets:
+            self._densities[index] = _density(window, window.chunk.first_offset)
+        elif not window.is_plain:
+            self._densities.pop(index, None)
+
+    async def measure(self, topic: TopicMetadata, *, again: bool) -> None:
+        """Count the unread messages, or take a sample of them if that would be too slow. `again`: also known ones."""
+        counter = RecordCounter(self._broker, self._queue.context.reader.gaps)
+        for index in range(topic.partition_count):
+            if (
+                (again or index not in self._densities)
+                and (bounds := self.bounds(index))
+                and self._length(index, bounds)
+            ):
+                with suppress(LogMQError):  # then the estimate stays as it is
+                    self._densities[index] = await self._measured(topic, index, counter)
+
+    async def _measured(self, topic: TopicMetadata, index: int, counter: RecordCounter) -> float:
+        partition, uncommitted = TopicPartition(topic.name, index), self._queue.settings.reads_uncommitted
+        cursor = self._queue.state.partitions[index].cursor
+        if topic.format is Format.BATCH and not uncommitted:
+            for snapshot in (await take_snapshots(self._broker, [partition])).values():
+                count = await counter.count(snapshot, cursor)
+                if count.exact:
+                    return count.value / max(1, snapshot.bounds.lag(cursor))
+        reader = self._queue.context.reader
+        return _density(await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted), cursor)
+
+
+def _density(window: Window, offset: int) -> float:
+    """The messages per offset in a chunk that was read from this offset."""
+    counts = [header.record_count for _, header in window.headers if not header.attributes & CONTROL]
+    count = len(window.offsets) if window.is_plain else sum(counts)
+    return count / max(1, window.chunk.next_offset - min(offset, window.chunk.first_offset))

@@ -1,0 +1,174 @@
+"""Work on many jobs is done in steps, between which the queue keeps changing. The steps are tiny here."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from random import Random
+from typing import Any
+
+import pytest
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_one_broker
+
+from logmq.broker.producing.contents import Content
+from logmq.broker.queues import admin, intake, job_list, key_order, queue, state_log
+from logmq.broker.queues.job_list import Columns, JobList
+from logmq.broker.queues.jobs import JobState, Outcome
+from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.state import Created, QueueState, Scanned
+from logmq.broker.queues.state_log import StateLog
+from logmq.model import QUEUES_TOPIC, TopicPartition
+
+COUNT = 400
+
+
+@pytest.fixture(autouse=True)
+def tiny_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module, name in (
+        (queue, "JOBS_PER_STEP"),
+        (admin, "JOBS_PER_STEP"),
+        (intake, "_KEYS_AT_ONCE"),
+        (job_list, "_BLOCK_COUNT"),
+        (job_list, "_PACKED_BLOCKS"),
+        (key_order, "_BLOCK_COUNT"),
+        (state_log, "_TURN_WEIGHT"),
+    ):
+        monkeypatch.setattr(module, name, 4)
+
+
+def count_moves(monkeypatch: pytest.MonkeyPatch) -> Counter[int]:
+    """From now on, count the jobs that are added to any list, for each turn of the event loop."""
+    moves, turn, added = Counter[int](), [0], JobList._added
+
+    def next_turn() -> None:
+        turn[0] += 1
+
+    def counting(self: JobList, number: int, values: Any) -> None:
+        if not moves[turn[0]]:
+            asyncio.get_running_loop().call_soon(next_turn)
+        moves[turn[0]] += len(values)
+        added(self, number, values)
+
+    monkeypatch.setattr(JobList, "_added", counting)
+    return moves
+
+
+@on_one_broker
+async def test_an_ordered_queue_moves_few_jobs_at_a_time(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When jobs of one key become due, a dead one is retried, and the order is turned off and on."""
+    await rig.create()
+    await rig.configure(queue_key_order=True)
+    assert await rig.take() == []
+    await rig.send(*[b"%d" % number for number in range(COUNT)], key=b"k", delay="1m")
+    await rig.send(b"other key", key=b"other", delay="1m")
+    assert await rig.counts() == (0, COUNT + 1, 0, 0)
+    moves = count_moves(monkeypatch)
+    await asyncio.sleep(61)
+    (first,), (other,) = await rig.take(), await rig.take()
+    await rig.ack(first, outcome=Outcome.REJECT)
+    (second,) = await rig.take(2)
+    await rig.broker.queues.retry(GROUP, TOPIC, [first.id])
+    assert (other.value, second.value, await rig.take()) == (b"other key", b"1", [])
+    await rig.ack(second)
+    await rig.configure(queue_key_order=False)
+    assert await rig.counts() == (COUNT - 1, 0, 1, 0)
+    await rig.configure(queue_key_order=True)
+    assert await rig.values(2) == [b"0"]
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED]) == COUNT - 2
+    assert max(moves.values()) < COUNT // 8
+
+
+@on_one_broker
+async def test_a_waiting_worker_gets_a_blocked_job_when_the_order_is_turned_off(rig: Rig) -> None:
+    """Without another request."""
+    await rig.create()
+    await rig.configure(queue_key_order=True)
+    await rig.send(b"1", b"2", key=b"k")
+    assert await rig.values() == [b"1"]
+    poll = asyncio.ensure_future(rig.values(wait_ms=9000))
+    await asyncio.sleep(1)
+    await rig.configure(queue_key_order=False)
+    assert await poll == [b"2"]
+
+
+@on_one_broker
+async def test_many_locks_expire_in_steps(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All of them do, without anybody asking."""
+    await rig.create()
+    await rig.send(*[b"job"] * 20)
+    for _ in range(20):
+        await rig.take(lock_ms=60_000)
+    await rig.restart()  # now they all expire at the same time
+    moves = count_moves(monkeypatch)
+    await asyncio.sleep(70)
+    assert max(moves.values()) < 20
+    assert await rig.counts() == (20, 0, 0, 0)
+
+
+@on_one_broker
+async def test_queues_keep_changing_during_a_snapshot(rig: SingleRig) -> None:
+    """Every change is stored once, whether or not the snapshot has reached its queue."""
+    await rig.broker.queues.coordinators.open()
+    log = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0))
+
+    def add_job(number: int) -> None:
+        cursor = log.queues[number].partitions[0].cursor
+        log.change(Scanned(number, 0, cursor + 1, ready=Columns([cursor], [0], [0]).pack()))
+
+    for number in (1, 2, 3):
+        log.change(Created(number, "group", f"t{number}", 1, 1))
+        add_job(number)
+    log.rewrite()
+    flushing, change_count = asyncio.ensure_future(log.flush()), 0
+    while not flushing.done() and change_count < 300:
+        add_job(change_count % 3 + 1)
+        change_count += 1
+        await asyncio.sleep(0)
+    await log.flush()
+    loaded = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0))
+    await loaded.load()
+    assert change_count > 10
+    assert list(map(_jobs_of, loaded.queues.values())) == list(map(_jobs_of, log.queues.values()))
+
+
+def _jobs_of(state: QueueState) -> list[Any]:
+    return list(state.partitions[0].ready.entries())
+
+
+@on_one_broker
+async def test_a_snapshot_is_of_the_moment_at_which_it_began(rig: Rig) -> None:
+    """Jobs, locks and deduplication ids that change while it is iterated are not affected."""
+    await rig.create()
+    await rig.send(*[Content(b"job", None, (("logmq-job-dedup-id", b"%d" % number),)) for number in range(50)])
+    jobs = await rig.take(10)
+    state = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state
+    expected, snapshot = list(map(state_log._encode, state.snapshot())), state.snapshot()
+    await rig.ack(*jobs[:5], outcome=Outcome.RETRY, duration_ms=0)
+    await rig.send(b"new", dedup_id="new")
+    await rig.take(30)
+    assert list(map(state_log._encode, snapshot)) == expected
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_first_job_of_a_key_is_its_oldest_unless_a_later_one_was_running(seed: int) -> None:
+    """Under random additions and removals, compared with a dictionary."""
+    random, order = Random(seed), KeyOrder()
+    keys: dict[int, bytes] = {}
+    leading: set[int] = set()
+
+    def first(key: bytes) -> int | None:
+        offsets = [offset for offset in keys if keys[offset] == key]
+        return min(offsets, key=lambda offset: (offset not in leading, offset), default=None)
+
+    for _ in range(1000):
+        offset, key = random.randrange(60), b"%d" % random.randrange(8)
+        if offset in keys:
+            key = keys.pop(offset)
+            leading.discard(offset)
+            assert order.finish(offset) == first(key)
+        else:
+            running = {one for one in [first(key)] if one is not None and random.random() < 0.3}
+            order.add(offset, key, running)
+            leading |= {one for one in running if one > offset}
+            keys[offset] = key
+        assert {one for one in keys if not order.is_follower(one)} == set(map(first, keys.values()))

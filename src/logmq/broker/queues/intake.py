@@ -217,16 +217,21 @@ class Intake:
 
     async def _follow(self) -> None:
         while True:
+            if self._is_idle():
+                async with self._queue.context.reader.idle_turns:
+                    await asyncio.sleep(0)
             try:
                 indexes = self._with_capacity(self._queue.topic())
                 if behind := self._behind(indexes):
                     await self._read(behind)
-                    is_idle = not self._queue.waiters and self._clock.monotonic() > self.taken_s + _IDLE_AFTER_S
-                    await asyncio.sleep(_IDLE_PAUSE_S if is_idle and not self._behind(behind) else 0)
+                    await asyncio.sleep(_IDLE_PAUSE_S if self._is_idle() and not self._behind(behind) else 0)
                 else:
                     await self._wait(indexes)
             except LogMQError:
                 await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
+
+    def _is_idle(self) -> bool:
+        return not self._queue.waiters and self._clock.monotonic() > self.taken_s + _IDLE_AFTER_S
 
     async def _wait(self, indexes: list[int]) -> None:
         cursors = {TopicPartition(self._state.topic, index): self._state.partitions[index].cursor for index in indexes}

@@ -24,7 +24,7 @@ from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
-from logmq.records.batches import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL, BatchHeader
+from logmq.records.batches import CONTROL, HEADER_SIZE, LOG_APPEND_TIME, TRANSACTIONAL, BatchHeader
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values
 from logmq.storage.conversion import NO_TIME
@@ -38,7 +38,10 @@ _LARGE_COUNT = 200
 _INLINE_COUNT_MAX = 10_000
 _INLINE_SIZE_MAX = 2 * MIB
 """A batch with more records, or one that expands to more bytes, is split on a thread."""
+_RECORD_OVERHEAD_SIZE = 15
+"""At most what a batch adds to a value."""
 _READS_PER_TURN = 20
+_IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
@@ -67,8 +70,14 @@ class _Payloads(NamedTuple):
 class Selection(Struct):
     """What was read for some offsets. Those that are in neither list were left out because of the size limit."""
 
+    size_max: int
+    needs_one: bool = True
+    """Whether the first message is added whatever its size."""
+    is_full: bool = False
+    """Whether a message was left out."""
     pieces: list[bytes | _Payloads] = []
     size: int = 0
+    """That of `batches`, or a little more."""
     found: list[int] = []
     missing: list[int] = []
     """Their messages are deleted, damaged or malformed."""
@@ -78,6 +87,10 @@ class Selection(Struct):
     """The batches of transactions from which messages were found."""
     damaged: list[Range] = []
     """The damaged ranges that were met."""
+
+    def fits(self, size: int) -> bool:
+        """Whether it can take a single further message that needs so many bytes."""
+        return self.size + size <= self.size_max or (self.needs_one and not self.found)
 
     def add(self, batch: bytes, offsets: Sequence[int]) -> None:
         """Add a batch that has the messages with these offsets."""
@@ -160,24 +173,25 @@ class Window:
         """When a frame was stored, to the precision of the index; NO_TIME if another broker has read the chunk."""
         return next((mark.timestamp_ms for mark in self.chunk.marks if mark.offset > offset), NO_TIME)
 
-    async def select(self, offsets: list[int], size_max: int, into: Selection) -> None:
-        """Add the messages at these offsets, all within the chunk, until `into` has about `size_max` bytes."""
+    async def select(self, offsets: list[int], into: Selection) -> None:
+        """Add the messages at these offsets, all within the chunk, until `into` is full."""
         if self.is_plain:
-            self._select_frames(offsets, size_max, into)
+            self._select_frames(offsets, into)
             return
         position = 0
-        while position < len(offsets) and (into.size < size_max or not into.found):
+        while position < len(offsets) and not into.is_full:
             number = bisect_right(self.offsets, offsets[position]) - 1
             stop = bisect_left(offsets, self.headers[number][1].next_offset, position) if number >= 0 else position
             if stop == position:
                 into.missing.append(offsets[position])
                 position += 1
             else:
-                position += await self._select_records(number, offsets[position:stop], size_max - into.size, into)
+                position += await self._select_records(number, offsets[position:stop], into)
 
-    def _select_frames(self, offsets: list[int], size_max: int, into: Selection) -> None:
+    def _select_frames(self, offsets: list[int], into: Selection) -> None:
         data, first, starts = self.chunk.data, self.chunk.first_offset, self.offsets
-        found, payloads, number = [], [], -1
+        found, payloads, number = list[int](), [], -1
+        size, size_max = into.size + HEADER_SIZE, into.size_max
         for offset in offsets:
             number += 1  # mostly it is the next frame
             if number >= len(starts) or starts[number] != offset:
@@ -186,17 +200,21 @@ class Window:
                     into.missing.append(offset)
                     continue
             end = starts[number + 1] - first if number + 1 < len(starts) else len(data)
-            found.append(offset)
-            payloads.append(data[offset - first + frames.HEADER_SIZE : end])
-            into.size += end - offset + first
-            if into.size >= size_max:
+            payload = data[offset - first + frames.HEADER_SIZE : end]
+            grown = size + len(payload) + _RECORD_OVERHEAD_SIZE
+            if grown > size_max and (found or not into.fits(grown - into.size)):
+                into.is_full = True
                 break
+            found.append(offset)
+            payloads.append(payload)
+            size = grown
         if found:
+            into.size = size
             into.pieces.append(_Payloads(found, payloads, self.commit_time_ms(found[0])))
             into.found += found
 
-    async def _select_records(self, number: int, offsets: list[int], size_max: int, into: Selection) -> int:
-        """Add messages of one batch. Returns how many of the offsets have been dealt with, at least one."""
+    async def _select_records(self, number: int, offsets: list[int], into: Selection) -> int:
+        """Add messages of one batch. Returns how many of the offsets have been dealt with."""
         position, header = self.headers[number]
         split, stored = self._split, b""
         if split is None or split.header is not header:
@@ -206,10 +224,14 @@ class Window:
                 into.missing += offsets
                 into.malformed |= dict.fromkeys(offsets, str(error))
                 return len(offsets)
-        if len(offsets) == header.record_count and (header.size <= size_max or len(offsets) == 1):
+        size_left = into.size_max - into.size
+        if len(offsets) == header.record_count and header.size <= size_left:
             stored = self.chunk.data[position : position + header.size]
-        else:
-            offsets = offsets[: max(1, size_max * header.record_count // max(1, len(split.body)))]
+        elif (count := split.count_within(offsets, size_left)) < len(offsets):
+            if not count and (into.found or not into.needs_one):
+                into.is_full = True
+                return 0
+            offsets = offsets[: max(1, count)]
         part = split.part(offsets, stored)
         if part.offsets:
             into.add(part.batch, part.offsets)
@@ -244,6 +266,8 @@ class JobReader:
     """Reads for all queues of a broker. Belongs to the event loop's thread."""
 
     def __init__(self, broker: BrokerCore) -> None:
+        self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
+        """Queues without workers pass through it before they read, so that thousands do not read in the same turn."""
         self.gaps = GapCache()
         """For counting the messages of backlogs."""
         self._broker = broker
@@ -263,14 +287,16 @@ class JobReader:
             chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
         return Window(topic, chunk, self._positions)
 
-    async def select(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection:
-        """The messages at ascending offsets, up to about `size_max` bytes. Raises: UnknownTopic, Unavailable."""
-        selection, position, source = Selection(), 0, (topic.id, index)
+    async def select(
+        self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int, *, needs_one: bool = True
+    ) -> Selection:
+        """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
+        selection, position, source = Selection(size_max, needs_one), 0, (topic.id, index)
         partition, turns = TopicPartition(topic.name, index), Turns(_READS_PER_TURN)
         if not self._broker.alone:
             await self._broker.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
-        while position < len(offsets) and (selection.size < size_max or not selection.found):
+        while position < len(offsets) and not selection.is_full:
             offset = offsets[position]
             window = self._find(source, offset) if offset >= start else None
             end = max(start, offset + 1)
@@ -281,7 +307,7 @@ class JobReader:
                 selection.missing += offsets[position : bisect_left(offsets, end, position)]
             else:
                 stop = bisect_left(offsets, window.chunk.next_offset, position)
-                await window.select(offsets[position:stop], size_max, selection)
+                await window.select(offsets[position:stop], selection)
                 self.keep(source, window)
             position = len(selection.found) + len(selection.missing)
         return selection

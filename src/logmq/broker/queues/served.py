@@ -56,7 +56,7 @@ class ServedQueue:
         self.tidied_s = float("-inf")
         """When its dead letters were last looked after."""
         self._turn = 0
-        """Partitions take turns at being asked first."""
+        """The partition after the one that has handed out jobs last, which is asked first."""
 
     def close(self, error: LogMQError) -> None:
         """Stop all background work. Calls that are in progress fail with `error`."""
@@ -81,11 +81,13 @@ class ServedQueue:
             except READ_FAILURES as error:
                 handout.failure = error
         indexes = range(topic.partition_count) if partitions is None else partitions
-        self._turn += 1
-        for number in range(len(indexes)):
-            index = indexes[(self._turn + number) % len(indexes)]
+        first = self._turn
+        for number in range(first, first + len(indexes)):
+            index, count = indexes[number % len(indexes)], len(handout.taken)
             if queue.state.partitions[index].ready.count:
                 await self._take_from(topic, index, handout)
+                if len(handout.taken) > count:
+                    self._turn = (number + 1) % len(indexes)
                 if handout.is_full or queue.capacity() <= 0:
                     return
 
@@ -103,13 +105,16 @@ class ServedQueue:
                 continue
             handout.locks.append((queue, lock))
             try:
-                selection = await self._read(topic, lock, handout.size_left)
+                selection = await self._read(topic, lock, handout)
             except READ_FAILURES as error:
                 queue.give_back(lock, list(lock.attempts))
                 handout.failure = error
                 return
             if selection.found:
                 break
+            if selection.is_full:
+                handout.size_left = 0
+                return
             await asyncio.sleep(0)
         attempts = list(map(lock.attempts.__getitem__, selection.found))
         payloads = selection.payloads() if handout.request.wants_values else None
@@ -128,13 +133,15 @@ class ServedQueue:
             )
         )
         queue.counters.taken += len(attempts)
-        handout.size_left -= selection.size
+        handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= handout.count_left if queue.is_suspect(attempts[0] - 1) else len(attempts)
 
-    async def _read(self, topic: TopicMetadata, lock: Lock, size_max: int) -> Selection:
+    async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
         queue, offsets = self.queue, list(lock.attempts)
-        selection = await queue.context.reader.select(topic, lock.partition, offsets, size_max)
+        selection = await queue.context.reader.select(
+            topic, lock.partition, offsets, handout.size_left, needs_one=not handout.taken
+        )
         if selection.malformed:
             self._reject_malformed(lock, selection.malformed)
         if len(selection.missing) > len(selection.malformed):
@@ -142,7 +149,7 @@ class ServedQueue:
         await self.intake.isolation.check(lock, selection)
         queue.topic()  # it may have been replaced while it was read
         if not lock.attempts.keys() >= set(selection.found):
-            selection = Selection()
+            selection = Selection(0)
         if len(selection.found) < len(lock.attempts):
             queue.give_back(lock, lock.attempts.keys() - selection.found)
         return selection
@@ -167,8 +174,10 @@ class ServedQueue:
             self.damage.note(index, damaged)
         async for offset in in_turns([one for one in selection.missing if one not in selection.malformed], 1_000):
             if (record := await self.dead_letters.stand_in(index, offset)) is not None:
-                selection = Selection()
-                selection.add(encode([record]), [offset])
+                selection, batch = Selection(selection.size_max, selection.needs_one), encode([record])
+                selection.is_full = not selection.fits(len(batch))
+                if not selection.is_full:
+                    selection.add(batch, [offset])
                 break
             may_come_back = self.damage.around(index, offset) or self.dead_letters.lookup.is_lost(JobId(index, offset))
             (kept if may_come_back else lost).append(offset)

@@ -71,6 +71,18 @@ class Split:
             raise MalformedRecord(_OUT_OF_ORDER)
         return offsets
 
+    def count_within(self, offsets: list[int], size_max: int) -> int:
+        """For how many of these ascending offsets the records fit into a batch of this size."""
+        positions, last, size = self.positions, len(self.positions) - 1, HEADER_SIZE
+        if size + len(self.body) <= size_max:
+            return len(offsets)
+        for count, offset in enumerate(offsets):
+            number = min(bisect_left(self.offsets, offset), last)
+            size += positions[min(number + 1, last)] - positions[number]
+            if size > size_max:
+                return count
+        return len(offsets)
+
     def part(self, offsets: list[int], stored: bytes = b"") -> Part:
         """The records at these ascending offsets. `stored` is the whole batch, if that may be returned as it is."""
         body, positions, header = self.body, self.positions, self.header

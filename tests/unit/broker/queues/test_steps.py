@@ -92,6 +92,15 @@ async def test_a_waiting_worker_gets_a_blocked_job_when_the_order_is_turned_off(
 
 
 @on_one_broker
+async def test_empty_partitions_do_not_count_as_turns(rig: Rig) -> None:
+    """Those that have jobs are served alternately."""
+    await rig.create(partitions=12)
+    for partition in (0, 1):
+        await rig.send(*[b"job"] * 6, partition=partition)
+    assert [job.id.partition for _ in range(6) for job in await rig.take()] == [0, 1] * 3
+
+
+@on_one_broker
 async def test_many_locks_expire_in_steps(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """All of them do, without anybody asking."""
     await rig.create()

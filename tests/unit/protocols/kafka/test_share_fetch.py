@@ -25,9 +25,10 @@ from tests.unit.protocols.kafka.kafka_session import (
 )
 from tests.unit.protocols.kafka.share_requests import acquired, share_fields
 
+from logmq.broker.producing.contents import Content, append_of
 from logmq.broker.queues.jobs import Ack, Outcome, TakeRequest, records_of
 from logmq.config import Config
-from logmq.model import Format
+from logmq.model import Format, TopicPartition
 from logmq.protocols.kafka import share_sessions
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.records.records import BatchRecord, encode
@@ -206,6 +207,21 @@ async def test_the_size_limit_lets_one_record_through(staged: Stage) -> None:
     consumer = await prepare(staged, *[bytes(1000)] * 3)
     assert acquired(await consumer.fetch(max_bytes=1)) == "0-0#1"
     assert acquired(await consumer.fetch()) == "1-2#1"
+
+
+@pytest.mark.parametrize("format", list(Format))
+async def test_only_the_first_record_may_exceed_the_size_limit(staged: Stage, format: Format) -> None:
+    """However the records are spread over batches and partitions."""
+    await staged.broker.topics.create("t", format=format, partition_count=2)
+    await staged.broker.queues.open("g", "t")
+    for partition in (0, 0, 1, 1):
+        contents = [Content(bytes(1000))] * 2
+        append = append_of(staged.broker.topics.get("t"), TopicPartition("t", partition), contents, 0)
+        await staged.broker.records.append([append])
+    for size_max, count in ((2500, 2), (1500, 1), (3500, 3), (10, 1)):
+        taken = await staged.broker.queues.take("g", TakeRequest({"t": None}, "m", 99, size_max=size_max))
+        assert sum([len(one.offsets) for one in taken]) == count
+        assert count == 1 or sum([len(one.data) for one in taken]) <= size_max
 
 
 async def test_an_enormous_range_is_refused_at_once(staged: Stage) -> None:

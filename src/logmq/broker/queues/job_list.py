@@ -34,14 +34,15 @@ _ENTRY_SIZE = 18
 class Columns:
     """Some jobs with ascending offsets."""
 
-    __slots__ = ("attempts", "offsets", "values", "wake")
+    __slots__ = ("attempts", "offsets", "top", "values", "wake")
 
     def __init__(self, offsets: Iterable[int] = (), values: Iterable[int] = (), attempts: Iterable[int] = ()) -> None:
         self.offsets = array("q", offsets)
         self.values = array("q", values)
         self.attempts = array("H", attempts)
         self.wake = NEVER
-        """In a list, a lower bound on the values."""
+        self.top = -1
+        """In a list, these two are a lower and an upper bound on the values."""
 
     def append(self, offset: int, value: int, attempts: int = 0) -> None:
         """Add a job after the others."""
@@ -125,8 +126,14 @@ class JobList:
         return lowest
 
     def highest_value(self) -> int:
-        """The highest value; -1 if there is none. It looks at every job."""
-        return max([max(block.values) for block in self._blocks], default=-1)
+        """The highest value; -1 if there is none."""
+        highest = -1
+        for block in sorted(self._blocks, key=attrgetter("top"), reverse=True):
+            if block.top <= highest:
+                break
+            block.top = max(block.values)
+            highest = max(highest, block.top)
+        return highest
 
     def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
         """The first offsets in `[start, end)`."""
@@ -234,9 +241,11 @@ class JobList:
         """Called after a block has received these values."""
         block = self._blocks[number]
         self.count += len(values)
+        block.top = max(block.top, *values)
         self._lower(block, min(values))
         if len(block.offsets) >= 2 * _BLOCK_COUNT:
             second = Columns().extend(block, _BLOCK_COUNT)
+            second.top = block.top
             block.delete(_BLOCK_COUNT, len(block.offsets))
             self._blocks.insert(number + 1, second)
             self._firsts.insert(number + 1, second.offsets[0])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from random import Random
 
 import pytest
@@ -53,4 +52,8 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
         if random.random() < 0.2:
             lowest = min([entry[1] for entry in expected], default=NEVER)
             assert jobs.lowest_value() == lowest
-            assert JobList.lowest_value(copy.deepcopy(jobs)) == lowest
+            plain = JobList()
+            plain.add(Columns(*zip(*expected, strict=True)))
+            plain.remove_range(0, start)
+            assert plain.lowest_value() == min([entry[1] for entry in expected if entry[0] >= start], default=NEVER)
+            assert jobs.highest_value() == max([entry[1] for entry in expected], default=-1)

@@ -75,7 +75,7 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
     lanes = json.loads(printed)["lanes"]
     assert [one["lane"] for one in lanes] == list(range(64))
     assert {one["leader"] for one in lanes} == {one["leader"] for one in found["lanes"]}
-    assert sum(one["size_bytes"] for one in lanes) == 9
+    assert sum(one["size_bytes"] for one in lanes) == 73  # one batch with the message
     assert found["lanes"][0]["leader"] in logmq("cluster", "lanes", "--cluster", cluster)[1]
     listing = ("cluster", "gc", "--cluster", cluster, "--objects", objects, "--dry-run", "--format", "json")
     deadline = time.monotonic() + 60

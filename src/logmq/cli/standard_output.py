@@ -37,7 +37,6 @@ async def while_output_is_read() -> AsyncIterator[None]:
     """Interrupt the block when standard output is a pipe without a reader. Raises: BrokenPipeError."""
 
     async def watch() -> None:
-        await asyncio.sleep(_CHECK_INTERVAL_S)
         while not is_output_closed():  # noqa: ASYNC110 - event loops cannot wait for this without writing
             await asyncio.sleep(_CHECK_INTERVAL_S)
         deadline.reschedule(0)

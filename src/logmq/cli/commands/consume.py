@@ -6,7 +6,7 @@ import gc
 import shlex
 import sys
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
 
 import click
@@ -196,9 +196,9 @@ async def _with_records(stream: Stream, printer: Printer, *, is_plain: bool) -> 
     return RecordStream(*start, stream.count, stream.follows, stream.timeout_s, by_broker)
 
 
-async def _next_of(batches: AsyncIterator[Batch]) -> Batch | None:
-    """The next messages; None at the end. Raises: BrokenPipeError: nobody would read them."""
-    async with while_output_is_read():
+async def _next_of(batches: AsyncIterator[Batch], *, follows: bool) -> Batch | None:
+    """The next messages; None at the end. Raises: BrokenPipeError: it `follows`, and nobody would read them."""
+    async with while_output_is_read() if follows else nullcontext():
         return await anext(batches, None)
 
 
@@ -213,13 +213,14 @@ class Printer:
 
     async def print(self, source: MessageSource, place: GroupPosition | None = None) -> None:
         """Print the messages as they arrive; `place` then commits how far they were read."""
+        follows = source.streams[0].follows
         # On a terminal the messages themselves show the progress.
-        shows = not source.streams[0].follows and not sys.stdout.isatty()
+        shows = not follows and not sys.stdout.isatty()
         left, reached = self.count, dict[int, int]()
         sys.stdout.buffer.write(self.rendering.head)
         with progress(f"from {source.streams[0].topic}", source.length(), enabled=shows) as shown:
             async with aclosing(source.batches()) as batches:
-                while left != 0 and (batch := await _next_of(batches)) is not None:
+                while left != 0 and (batch := await _next_of(batches, follows=follows)) is not None:
                     partition, received = batch
                     printed, last = await self._chosen(received, left)
                     if printed:

@@ -178,8 +178,9 @@ class Connections:
 
         host, port = self._config.advertise or own_address(transport.get_extra_info("sockname"))
         session = session_of(transport, self._security, "kafka")
+        broker, connected = self._broker, transport.get_extra_info("socket")
         return KafkaContext(
-            self._broker, self._config, self._clock, host, port, self._broker.cluster_id, self._security, session
+            broker, self._config, self._clock, host, port, broker.cluster_id, self._security, session, socket=connected
         )
 
     def _new_http(self, address: str) -> asyncio.Protocol:

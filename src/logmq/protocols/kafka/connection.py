@@ -441,5 +441,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _dismiss(self, overdue: Overdue) -> None:
         if overdue is Overdue.LOGIN:
             self._refuse(BadFrame(f"the client did not log in within {LOGIN_TIME_MAX_S:g} seconds"))
-        else:
+        elif not self._context.kept_locks:
             self._refuse(BadFrame(f"idle timeout: no request for {self._idle_timeout_s:g} seconds"))
+
+    def _check_reader(self) -> None:
+        """A worker whose job keeps it from reading gets more time."""
+        if self._context.kept_locks and self._is_open() and self.transport.get_write_buffer_size():
+            self._read_due = self._now() + self._slow_reader_timeout_s
+        else:
+            super()._check_reader()

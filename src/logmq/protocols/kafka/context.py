@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
@@ -48,6 +49,10 @@ class KafkaContext:
     """What to call when the connection has ended, by who asks for it. The argument is whether the broker closed it."""
     job_workers: set[str] = field(default_factory=set)
     """The workers of the Python API that have used this connection. `logmq.testing` counts them as alive."""
+    kept_locks: set[object] = field(default_factory=set)
+    """The locks of jobs that the broker renews for as long as this connection is open. It may then be silent."""
+    socket: Any = None
+    """The connection's socket, only for reading and setting options."""
 
     @property
     def access(self) -> Access:

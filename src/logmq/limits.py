@@ -435,6 +435,9 @@ HTTP_QUOTA_WAIT_MAX_S = 20.0
 HTTP_RECORDS_MAX = 100_000
 """Records in one request, unless it is streamed."""
 
+HTTP_ITEMS_MAX = 100_000
+"""Values in a JSON body that has no records or access rules. Decoding so many takes some 20 ms."""
+
 HTTP_OBJECTS_MAX = 1_000_000
 """Opening brackets in the body of such a request: the smallest record has three bytes of JSON and takes some hundred of
 memory."""

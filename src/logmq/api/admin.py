@@ -6,7 +6,8 @@ import re
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from secrets import token_hex
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -22,7 +23,7 @@ from logmq.client import records
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_groups, listed_topics
-from logmq.errors import LogMQError, TopicExists, UnknownGroup, UnknownTopic
+from logmq.errors import LogMQError, TopicExists, UnknownGroup, UnknownQueue, UnknownTopic
 
 T = TypeVar("T")
 
@@ -31,6 +32,15 @@ _SIMPLE_KEY = re.compile(rb"\w[\w .:@+-]*")
 
 class _Found(records.Record, frozen=True, kw_only=True):
     partition: int
+
+
+class Already(NamedTuple):
+    """How to tell that an attempt whose response was lost has created or deleted something."""
+
+    path: str
+    """Where it is described. It is looked up first, since the same errors follow if there was nothing to do."""
+    errors: tuple[type[LogMQError], ...]
+    """With which the broker refuses to make the same change twice."""
 
 
 class Admin:
@@ -62,8 +72,9 @@ class Admin:
     async def create_topic(self, name: str, partitions: int | None, settings: Any, *, exist_ok: bool) -> None:
         """Create a topic."""
         body = {"name": topic_name(name), **_topic_fields(partitions, settings)}
+        already = None if exist_ok else Already(f"/topics/{name}", (TopicExists,))
         try:
-            await self.change(f"create topic {name}", "POST", "/topics", body, already=TopicExists)
+            await self.change(f"create topic {name}", "POST", "/topics", body, already)
         except TopicExists:
             if not exist_ok:
                 raise
@@ -95,7 +106,7 @@ class Admin:
 
     async def delete_topic(self, name: str) -> None:
         """Delete a topic."""
-        await self.change(f"delete topic {name}", "DELETE", f"/topics/{topic_name(name)}", already=UnknownTopic)
+        await self.delete(f"delete topic {name}", f"/topics/{topic_name(name)}", UnknownTopic)
         self._expire(name)
 
     def _expire(self, topic: str) -> None:
@@ -143,7 +154,7 @@ class Admin:
 
     async def delete_group(self, name: str) -> None:
         """Delete a group."""
-        await self.change(f"delete group {name}", "DELETE", group_path(name), already=UnknownGroup)
+        await self.delete(f"delete group {name}", group_path(name), UnknownGroup)
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -158,26 +169,47 @@ class Admin:
         """The JSON document at `target`. `action` completes the sentence "cannot ..."."""
         return msgspec.json.decode(await self._run(action, lambda link: link.ask("GET", target)))
 
-    async def change(
-        self, action: str, method: str, target: str, body: object = None, already: type[LogMQError] | None = None
-    ) -> bytes | None:
-        """Make a change, and return the response; None if an attempt whose response was lost has made it.
+    async def delete(self, action: str, path: str, *unknown: type[LogMQError]) -> None:
+        """Delete what is at `path`. `unknown` are the errors if there is nothing."""
+        await self.change(action, "DELETE", path, None, Already(path, unknown))
 
-        `already` is the error with which the broker refuses to make the same change twice.
+    async def change(
+        self, action: str, method: str, target: str, body: object = None, already: Already | None = None
+    ) -> bytes:
+        """Make a change, and return the response, which is empty if an earlier attempt has created or deleted it.
+
+        All attempts have the same `Idempotency-Key`, by which a queue recognizes a repeated request.
         """
         retry, data = self._cluster.retry(action), b"" if body is None else msgspec.json.encode(body)
+        key, existed = token_hex(16), None
 
-        async def attempt(timeout_s: float) -> bytes | None:
+        async def attempt(timeout_s: float) -> bytes:
+            nonlocal existed
+            if already is not None and existed is None:
+                async with self._cluster.http(timeout_s) as link:
+                    existed = await _exists(link, already.path, if_hidden=method == "DELETE")
             try:
                 async with self._cluster.http(timeout_s) as link:
-                    return await link.ask(method, target, data)
+                    return await link.ask(method, target, data, idempotency_key=key)
             except LogMQError as error:
-                if not (retry.in_doubt and already is not None and isinstance(error, already)):
-                    retry.in_doubt |= is_in_doubt(error)
-                    raise
-                return None
+                has_changed = existed == (method == "DELETE")
+                if retry.in_doubt and has_changed and already is not None and isinstance(error, already.errors):
+                    return b""
+                retry.in_doubt |= is_in_doubt(error)
+                raise
 
         return await retry.run(attempt)
+
+
+async def _exists(link: HttpLink, path: str, *, if_hidden: bool) -> bool:
+    """Whether a topic, a group or a queue exists; `if_hidden` if the broker does not tell. Raises: as `ask`."""
+    try:
+        await link.ask("GET", path)
+    except (UnknownTopic, UnknownGroup, UnknownQueue):
+        return False
+    except ServerError:
+        return if_hidden
+    return True
 
 
 def record_of(topic: str, partition: int, found: records.Record) -> Record[Any]:

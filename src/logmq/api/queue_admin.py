@@ -18,7 +18,7 @@ from logmq.broker.queues.jobs import JobId, JobState
 from logmq.client import records
 from logmq.client.errors import ServerError
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
-from logmq.errors import JobFinished, UnknownGroup, UnknownQueue
+from logmq.errors import UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 
 JobReference: TypeAlias = str | Receipt | JobInfo[Any] | Record[Any]
@@ -77,7 +77,10 @@ class QueueAdmin:
 
     async def delete(self) -> None:
         """Delete the queue."""
-        await self._change(f"delete {self._name}", "DELETE", "", None, (UnknownQueue, UnknownGroup))
+        try:
+            await self._admin.delete(f"delete {self._name}", self._path, UnknownQueue, UnknownGroup)
+        except UnknownGroup:
+            raise self._unknown() from None
 
     async def list_jobs(self, state: str, limit: int | None) -> list[JobInfo[Any]]:
         """The jobs in a state, with bytes as their values."""
@@ -99,17 +102,16 @@ class QueueAdmin:
         ids = list(dict.fromkeys(map(self._id_of, jobs)))
         if len(ids) > JOBS_TAKEN_MAX:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
-        return await self._change_jobs(action, {"ids": ids}, len(ids)) if ids else 0
+        return await self._change_jobs(action, {"ids": ids}) if ids else 0
 
     async def change_all(self, action: str, states: Sequence[str]) -> int:
         """Retry or cancel all jobs in some states."""
         _check_states(states, action)
-        return await self._change_jobs(action, {"states": list(states)}, 0)
+        return await self._change_jobs(action, {"states": list(states)})
 
-    async def _change_jobs(self, action: str, body: object, count_if_repeated: int) -> int:
-        target, already = f"/jobs/{action}", JobFinished if action == "cancel" else None
-        answer = await self._change(f"{action} jobs in {self._name}", "POST", target, body, already)
-        return count_if_repeated if answer is None else int(msgspec.json.decode(answer)["count"])
+    async def _change_jobs(self, action: str, body: object) -> int:
+        answer = await self._change(f"{action} jobs in {self._name}", "POST", f"/jobs/{action}", body)
+        return int(msgspec.json.decode(answer)["count"])
 
     async def settings(self) -> QueueSettings:
         """The group's settings."""
@@ -128,11 +130,9 @@ class QueueAdmin:
         except UnknownGroup:
             raise self._unknown() from None
 
-    async def _change(
-        self, action: str, method: str, target: str, body: object = None, already: Any = None
-    ) -> bytes | None:
+    async def _change(self, action: str, method: str, target: str, body: object = None) -> bytes:
         try:
-            return await self._admin.change(action, method, self._path + target, body, already)
+            return await self._admin.change(action, method, self._path + target, body)
         except UnknownGroup:
             raise self._unknown() from None
 

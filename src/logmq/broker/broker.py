@@ -29,6 +29,7 @@ from logmq.errors import (
     NotLeader,
     OffsetsLost,
     StartupError,
+    UnknownTopic,
 )
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.metrics import Metrics
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from logmq.broker.consuming.key_index import KeyIndexes
     from logmq.broker.producing.placement import KeyPlacement
     from logmq.broker.queues.queues import Queues
+    from logmq.broker.queues.users import QueueUsers
     from logmq.broker.streams.streams import Streams
 
 _REFRESH_TIME_MAX_S = 3.0
@@ -60,7 +62,9 @@ class BrokerCore:
         cluster_id: str,
         cluster: ClusterAccess,
         queue_registry: QueueRegistry,
+        config: Config,
     ) -> None:
+        self.config = config
         self.cluster_id = cluster_id
         self.producer_ids = ProducerIds(meta, clock, self._known_producer_ids)
         self._own_store = store
@@ -81,6 +85,8 @@ class BrokerCore:
         """The consumer groups that this broker coordinates."""
         self.queue_registry = queue_registry
         """Which groups have queues, and for which topics."""
+        self.queue_users: QueueUsers | None = None
+        """Set once the users have been loaded, which is before the first client connects."""
         groups.queue_host = self
         self.cluster = cluster
         """Which brokers there are, and who leads what."""
@@ -128,7 +134,7 @@ class BrokerCore:
         await settings.reload()
         cluster = make_cluster(store, topics, config, membership, peering)
         groups = Groups(store, topics, settings, config, clock, cluster.router)
-        broker = cls(store, topics, groups, meta, clock, await meta.cluster_id(), cluster, queue_registry)
+        broker = cls(store, topics, groups, meta, clock, await meta.cluster_id(), cluster, queue_registry, config)
         topics.on_gone = broker._forget_topics
         cluster.membership.on_change(broker._reload_topics)
         await groups.coordinators.open()
@@ -219,11 +225,24 @@ class BrokerCore:
     # -- topics -------------------------------------------------------------------------------------------------------
 
     async def drop_topic(self, name: str) -> None:
-        """Delete a topic, its records, its queues and the offsets committed for it. Raises: as `Topics.drop`."""
+        """Delete a topic with its queues, its automatic dead-letter topics and the offsets committed for it.
+
+        Raises: as `Topics.drop`.
+        """
+        await self.topics.find(name)
+        await self._drop_letters(name)  # first, since after a crash nothing would tell that they have to go
         await self.topics.drop(name)
         await self.group_admin.forget_topic(name)
         if len(self.queue_registry):
             await self.queues.tidy(name)
+        await self._drop_letters(name)  # those of jobs that failed meanwhile
+
+    async def _drop_letters(self, topic: str) -> None:
+        if QUEUES_TOPIC in self.topics.names():
+            await self.refresh_topics()
+            for name in await self.queues.letter_topics_of(topic):
+                with suppress(UnknownTopic):
+                    await self.drop_topic(name)
 
     # -- records -----------------------------------------------------------------------------------------------------
 

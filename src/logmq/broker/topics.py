@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from logmq.broker.conversions import Conversions
 from logmq.config import Config, topic_settings
@@ -59,6 +59,10 @@ class Topics:
     def __iter__(self) -> Iterator[TopicMetadata]:
         """The topics of this moment by name, including internal ones."""
         return iter(sorted(self._by_name.values(), key=lambda topic: topic.name))
+
+    def names(self) -> Collection[str]:
+        """The names of all topics, in no order."""
+        return self._by_name.keys()
 
     def get(self, name: str) -> TopicMetadata:
         """The topic of this name. Raises: InvalidTopicName, UnknownTopic."""

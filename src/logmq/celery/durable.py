@@ -6,13 +6,13 @@ from contextlib import suppress
 
 import logmq
 from logmq.celery.namespace import Namespace
-from logmq.config.groups import queue_settings
+from logmq.config.groups import QUEUE_SETTINGS
 
 _TOPIC_SETTINGS = {"retention.ms": "1d"}
 """This removes finished tasks only: retention waits for the queue."""
 _ATTEMPTS = 10_000
 """The highest limit there is. Celery counts retries itself, and expects a broker to deliver a task again at once."""
-_DEFAULT_ATTEMPTS = queue_settings({}, kafka_only=False).attempts_max
+_DEFAULT_ATTEMPTS = QUEUE_SETTINGS["share.delivery.count.limit"].default
 
 
 def _missing() -> suppress:

@@ -55,12 +55,12 @@ class HttpLink:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def ask(self, method: str, target: str, body: bytes = b"") -> bytes:
+    async def ask(self, method: str, target: str, body: bytes = b"", *, idempotency_key: str = "") -> bytes:
         """The body of the answer.
 
         Raises: CannotConnect; RequestRefused; ConnectionLost: whether the request was carried out is unknown.
         """
-        async with aclosing(self._answers(method, target, body, "application/json")) as answers:
+        async with aclosing(self._answers(method, target, body, "application/json", idempotency_key)) as answers:
             async for answer in answers:
                 found = answer
         return bytes(found.body)
@@ -83,12 +83,14 @@ class HttpLink:
                     part, answer.body = answer.body, bytearray()
                     yield part
 
-    async def _answers(self, method: str, target: str, body: bytes, accept: str) -> AsyncGenerator[_Answer, None]:
+    async def _answers(
+        self, method: str, target: str, body: bytes, accept: str, key: str = ""
+    ) -> AsyncGenerator[_Answer, None]:
         """The answer, each time that more of it has arrived, at last the whole."""
         reader, writer = await self._connected()
         answer = _Answer()
         try:
-            writer.write(self._head(method, target, len(body), accept, writer) + body)
+            writer.write(self._head(method, target, len(body), accept, key, writer) + body)
             while True:
                 data = await reader.read(_READ_SIZE)
                 if not data:
@@ -140,7 +142,7 @@ class HttpLink:
             )
         return self._streams
 
-    def _head(self, method: str, target: str, size: int, accept: str, writer: asyncio.StreamWriter) -> bytes:
+    def _head(self, method: str, target: str, size: int, accept: str, key: str, writer: asyncio.StreamWriter) -> bytes:
         # The broker accepts any address as its name, but only some names: they protect browsers, which this is not.
         host = str(writer.get_extra_info("peername")[0]).partition("%")[0]
         lines = [
@@ -150,6 +152,8 @@ class HttpLink:
             "Content-Type: application/json",
             f"Content-Length: {size}",
         ]
+        if key:
+            lines.append(f"Idempotency-Key: {key}")
         if (login := self._address.login) is not None:
             secret = base64.b64encode(f"{login.user}:{login.password}".encode()).decode()
             lines.append(f"Authorization: Basic {secret}")

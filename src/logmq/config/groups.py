@@ -7,14 +7,15 @@ defaults for jobs: it keeps dead letters, backs off, and sees only committed mes
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
 
 from logmq.config import kinds
 from logmq.config.kinds import SettingKind
-from logmq.config.quantities import DAY, HOUR, MINUTE, SECOND, parse_duration
+from logmq.config.quantities import DAY, HOUR, MINUTE, SECOND
+from logmq.config.settings import SETTINGS, Config
 from logmq.errors import InvalidTopicName
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_RUNNING_MAX
 from logmq.model import INTERNAL_TOPICS, check_topic_name
@@ -22,6 +23,9 @@ from logmq.model import INTERNAL_TOPICS, check_topic_name
 AUTOMATIC = "*"
 """As the dead-letter topic: one that the broker names and creates for each queue."""
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+NAMED_BY = "errors.deadletterqueue.named.by"
+"""Stored with a group's settings: the principal who named its dead-letter topic, and its address. Dead letters are
+copied with those rights. It is missing if that was an administrator, or if the broker has no access rules."""
 
 _BY_DURATION = re.compile(
     r"by_duration:P(?:(\d{1,6})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{1,9})?)S)?)?", re.IGNORECASE
@@ -56,19 +60,6 @@ def _parse_dead_letter_topic(text: str) -> str:
     raise ValueError(text)
 
 
-def _time(minimum_ms: int, maximum_ms: int) -> SettingKind[int]:
-    """A duration in `[minimum_ms, maximum_ms]`."""
-    kind = kinds.duration(minimum_ms)
-
-    def parse(text: str) -> int:
-        if not minimum_ms <= (value := parse_duration(text)) <= maximum_ms:
-            raise ValueError(text)
-        return value
-
-    allowed = f"a time from {kind.show(minimum_ms)} to {kind.show(maximum_ms)}, such as 500ms, 30s or 10m"
-    return SettingKind(allowed, parse, kind.show, kind.unit)
-
-
 _START = SettingKind("earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H", _parse_start, str)
 _TOPIC = SettingKind(
     f"the name of a topic that is not internal, {AUTOMATIC} for an automatic one, or none",
@@ -96,6 +87,8 @@ class QueueSettings(Struct, frozen=True):
     running_max: int | None
     dedup_window_ms: int
     holds_retention: bool
+    dead_letter_topic_named_by: Sequence[str] | None = None
+    """See `NAMED_BY`."""
 
     @property
     def reads_uncommitted(self) -> bool:
@@ -115,17 +108,29 @@ class QueueSetting(Struct, frozen=True):
     """The default of a group that only Kafka clients have used."""
     meaning: str
 
+    @property
+    def broker_setting(self) -> str | None:
+        """The broker setting that can replace the defaults. In Kafka its name is `group.` and this row's name."""
+        name = self.name.replace(".", "_")
+        return name if name in SETTINGS else None
+
+    def default_in(self, config: Config, *, kafka_only: bool) -> Any:
+        """The value for a group that has none of its own."""
+        configured = None if (setting := self.broker_setting) is None else getattr(config, setting)
+        return configured or (self.kafka_default if kafka_only else self.default)
+
 
 _ROWS = (
     QueueSetting("share.auto.offset.reset", "start", _START, "earliest", "latest",
         "Where a new queue starts in its topic: `earliest`, `latest`, or a time ago such as `by_duration:PT1H`."),
-    QueueSetting("share.record.lock.duration.ms", "lock_ms", _time(JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS), 30_000, 30_000,
+    QueueSetting("share.record.lock.duration.ms", "lock_ms", kinds.duration_between(JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS),
+        30_000, 30_000,
         "How long a worker may hold a job without extending the lock."),
     QueueSetting("share.delivery.count.limit", "attempts_max", kinds.number(1, JOB_ATTEMPTS_MAX), 10, 5,
         "How many attempts a job gets before it becomes a dead letter."),
-    QueueSetting("queue.backoff.ms", "backoff_ms", _time(0, 30 * DAY), SECOND, 0,
+    QueueSetting("queue.backoff.ms", "backoff_ms", kinds.duration_between(0, 30 * DAY), SECOND, 0,
         "The wait after the first failed attempt. It doubles with each further one; jitter takes off up to a quarter."),
-    QueueSetting("queue.backoff.max.ms", "backoff_max_ms", _time(0, 30 * DAY), HOUR, HOUR,
+    QueueSetting("queue.backoff.max.ms", "backoff_max_ms", kinds.duration_between(0, 30 * DAY), HOUR, HOUR,
         "The longest wait between two attempts."),
     QueueSetting("queue.key.order", "is_ordered", kinds.BOOLEAN, False, False,
         "Run the jobs of each key one at a time, in order."),
@@ -134,7 +139,8 @@ _ROWS = (
     QueueSetting("share.partition.max.record.locks", "partition_locks_max", kinds.number(1, JOBS_RUNNING_MAX),
         100_000, 2_000,
         "How many jobs of one partition may run at once."),
-    QueueSetting("queue.deduplication.window.ms", "dedup_window_ms", _time(0, 30 * DAY), 5 * MINUTE, 5 * MINUTE,
+    QueueSetting("queue.deduplication.window.ms", "dedup_window_ms", kinds.duration_between(0, 30 * DAY),
+        5 * MINUTE, 5 * MINUTE,
         "For how long a deduplication id keeps later messages with the same id out of the queue; 0 turns this off."),
     QueueSetting("queue.retention.hold", "holds_retention", kinds.BOOLEAN, True, True,
         "Keep retention and compaction from deleting unfinished jobs."),
@@ -147,17 +153,17 @@ _ROWS = (
         "Whether messages of open and aborted transactions are jobs."),
     QueueSetting("share.renew.acknowledge.enable", "may_renew", kinds.BOOLEAN, True, True,
         "Let workers extend their locks."),
-    QueueSetting("share.heartbeat.interval.ms", "heartbeat_interval_ms", _time(100, HOUR), 5_000, 5_000,
+    QueueSetting("share.heartbeat.interval.ms", "heartbeat_interval_ms", kinds.duration_between(100, HOUR),
+        5_000, 5_000,
         "How often Kafka share consumers send heartbeats."),
-    QueueSetting("share.session.timeout.ms", "session_timeout_ms", _time(SECOND, DAY), 45_000, 45_000,
+    QueueSetting("share.session.timeout.ms", "session_timeout_ms", kinds.duration_between(SECOND, DAY), 45_000, 45_000,
         "When a Kafka share consumer without heartbeats is removed from the group."),
 )  # fmt: skip
 
 QUEUE_SETTINGS: Mapping[str, QueueSetting] = {row.name: row for row in _ROWS}
 
 
-def queue_settings(own: Mapping[str, Any], *, kafka_only: bool) -> QueueSettings:
+def queue_settings(own: Mapping[str, Any], config: Config, *, kafka_only: bool) -> QueueSettings:
     """The settings in force for a group that has set `own`."""
-    return QueueSettings(
-        **{row.field: own.get(row.name, row.kafka_default if kafka_only else row.default) for row in _ROWS}
-    )
+    values = {row.field: own.get(row.name, row.default_in(config, kafka_only=kafka_only)) for row in _ROWS}
+    return QueueSettings(**values, dead_letter_topic_named_by=own.get(NAMED_BY))

@@ -66,6 +66,12 @@ def duration(minimum_ms: int, meaning_of_zero: str = "") -> SettingKind[int]:
     return SettingKind(allowed, _bounded(parse_duration, minimum_ms, INT64_MAX), show_duration, "ms")
 
 
+def duration_between(minimum_ms: int, maximum_ms: int) -> SettingKind[int]:
+    """A time in `[minimum_ms, maximum_ms]`."""
+    allowed = f"a time from {show_duration(minimum_ms)} to {show_duration(maximum_ms)}, such as 500ms, 30s or 10m"
+    return SettingKind(allowed, _bounded(parse_duration, minimum_ms, maximum_ms), show_duration, "ms")
+
+
 def size(minimum: int, maximum: int = INT64_MAX) -> SettingKind[int]:
     """A size in bytes, in `[minimum, maximum]`."""
     bounds = f" of at least {show_size(minimum)}," if minimum else ""
@@ -85,6 +91,18 @@ def limit(kind: SettingKind[int]) -> SettingKind[int | None]:
         return "none" if value is None else kind.show(value)
 
     return SettingKind(f"{kind.allowed}, or none (-1) for no limit", parse, show, kind.unit)
+
+
+def automatic(kind: SettingKind[int]) -> SettingKind[int | None]:
+    """A quantity of some kind, or None to let the broker choose."""
+
+    def parse(text: str) -> int | None:
+        return None if text.lower() == "auto" else kind.parse(text)
+
+    def show(value: int | None) -> str:
+        return "auto" if value is None else kind.show(value)
+
+    return SettingKind(f"{kind.allowed}, or auto", parse, show, kind.unit)
 
 
 def _difference(minimum_ms: int = 0) -> SettingKind[int]:

@@ -13,7 +13,17 @@ from logmq.config.kinds import SettingKind
 from logmq.config.listen_address import ListenAddress
 from logmq.config.quantities import DAY, HOUR, MINUTE, SECOND
 from logmq.config.sync_mode import SYNC_ALWAYS, SyncMode
-from logmq.limits import GIB, JOURNAL_FIRST_FILE_SIZE, KIB, MIB, PARTITION_COUNT_MAX
+from logmq.limits import (
+    GIB,
+    JOB_ATTEMPTS_MAX,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOBS_RUNNING_MAX,
+    JOURNAL_FIRST_FILE_SIZE,
+    KIB,
+    MIB,
+    PARTITION_COUNT_MAX,
+)
 
 T = TypeVar("T")
 
@@ -204,6 +214,34 @@ class Config(Struct, frozen=True):
     )
     consumer_heartbeat_interval_ms: int = _setting(
         5 * SECOND, kinds.duration(100), "interval between the heartbeats of a consumer group's members (KIP-848)"
+    )
+    share_record_lock_duration_ms: int = _setting(
+        30 * SECOND,
+        kinds.duration_between(JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS),
+        "default time for which a worker may hold a job without extending the lock",
+    )
+    share_delivery_count_limit: int | None = _setting(
+        None,
+        kinds.automatic(kinds.number(1, JOB_ATTEMPTS_MAX)),
+        "default number of attempts at a job; auto is 10, or 5 in groups of Kafka clients",
+    )
+    share_partition_max_record_locks: int | None = _setting(
+        None,
+        kinds.automatic(kinds.number(1, JOBS_RUNNING_MAX)),
+        "default limit on the running jobs of a partition; auto is 100000, or 2000 in groups of Kafka clients",
+    )
+    share_heartbeat_interval_ms: int = _setting(
+        5 * SECOND, kinds.duration_between(100, HOUR), "default interval between the heartbeats of share consumers"
+    )
+    share_session_timeout_ms: int = _setting(
+        45 * SECOND,
+        kinds.duration_between(SECOND, DAY),
+        "default time without a heartbeat after which a share consumer is removed from its group",
+    )
+    queue_hold_max_ms: int | None = _setting(
+        7 * DAY,
+        kinds.limit(kinds.duration(SECOND)),
+        "how long a queue can delay retention and compaction if its users may only read the topic",
     )
     offsets_retention_ms: int | None = _setting(
         7 * DAY,

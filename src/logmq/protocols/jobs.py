@@ -5,14 +5,16 @@
 | take, acknowledge, retry, cancel, open, seek | read          | read                             |
 | see counts                                   | describe      | describe                         |
 | list jobs, which shows their messages        | describe      | read                             |
-| change settings                              | alter_configs | write, on a dead-letter topic    |
+| change settings                              | alter_configs |                                  |
+| name a dead-letter topic                     | alter_configs | read; write on the named topic   |
+| hold retention back without a limit          | read          | read; write or alter_configs     |
 | delete queues                                | delete        | read, to delete a single queue   |
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -21,6 +23,7 @@ from logmq.broker.queues.jobs import Ack, Outcome, Receipt, Taken, TakeRequest
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.security.access import Access, Operation, ResourceType
+from logmq.security.security import Security
 from logmq.security.session import Session
 
 
@@ -41,22 +44,75 @@ def require_listing(access: Access, group: str, topic: str) -> None:
     access.require(Operation.READ, ResourceType.TOPIC, topic)
 
 
-def require_settings(access: Access, group: str, changes: Mapping[str, str | None]) -> None:
-    """Check that a client may change these settings of a group. Raises: NotAuthorized.
+def require_settings(
+    broker: BrokerCore, session: Session, group: str, changes: Mapping[str, str | None]
+) -> Sequence[str]:
+    """Check that a client may change these settings of a group, and return its `NAMED_BY`. Raises: NotAuthorized.
 
-    The broker writes dead letters on behalf of whoever names their topic.
+    The broker copies dead letters on behalf of whoever names their topic, also for queues that are created later.
     """
+    access, topic = session.access, (changes.get(DEAD_LETTER_TOPIC) or "").strip()
     access.require(Operation.ALTER_CONFIGS, ResourceType.GROUP, group)
-    topic = (changes.get(DEAD_LETTER_TOPIC) or "").strip()
-    if topic.lower() not in {"", "none", AUTOMATIC}:
-        access.require(Operation.WRITE, ResourceType.TOPIC, topic)
+    if topic.lower() in {"", "none", AUTOMATIC}:
+        return ()
+    access.require(Operation.WRITE, ResourceType.TOPIC, topic)
+    if access.may(Operation.ALTER, ResourceType.CLUSTER):  # it could give itself any right
+        return ()
+    for source in broker.queue_registry.of_group(group):
+        access.require(Operation.READ, ResourceType.TOPIC, source)
+    return str(session.principal), session.address
 
 
-async def take_for(broker: BrokerCore, session: Session, group: str, request: TakeRequest) -> list[Taken]:
+def is_open_for(broker: BrokerCore, access: Access, group: str, topic: str) -> bool:
+    """Whether a queue exists, and `opening` has nothing to do for this client."""
+    entry = broker.queue_registry.of_group(group).get(topic)
+    return entry is not None and not (entry.is_limited and _may_keep(access, topic))
+
+
+def _may_keep(access: Access, topic: str) -> bool:
+    """Whether a client may keep a topic's messages from being deleted."""
+    return any(access.may(right, ResourceType.TOPIC, topic) for right in (Operation.WRITE, Operation.ALTER_CONFIGS))
+
+
+@asynccontextmanager
+async def opening(
+    broker: BrokerCore, security: Security, session: Session, group: str, topic: str
+) -> AsyncIterator[None]:
+    """Surrounds a client's operation that creates its queue if that is missing. Raises: DiskFull, Unavailable."""
+    registry = broker.queue_registry
+    if topic not in registry.of_group(group):
+        await broker.groups.refresh_queues()
+    is_new = topic not in registry.of_group(group)
+    try:
+        yield
+    finally:
+        await opened(broker, security, session, group, topic, is_new=is_new)
+
+
+async def opened(
+    broker: BrokerCore, security: Security, session: Session, group: str, topic: str, *, is_new: bool
+) -> None:
+    """Audit a new queue, and lift the limit on its hold if the client has the right. Raises: DiskFull, Unavailable."""
+    if is_new:
+        await broker.groups.refresh_queues()
+        if topic in broker.queue_registry.of_group(group):
+            security.audit.done(session, "queue.create", f"{group}/{topic}")
+    if broker.queue_registry.is_limited(group, topic) and _may_keep(session.access, topic):
+        await broker.queues.lift_limit(group, topic)
+
+
+async def take_for(
+    broker: BrokerCore, security: Security, session: Session, group: str, request: TakeRequest
+) -> list[Taken]:
     """Take jobs for a client that had the rights when it asked, unless it has lost them while it waited.
 
     Raises: NotAuthorized, and as `Queues.take`.
     """
+    if unopened := [topic for topic in request.topics if not is_open_for(broker, session.access, group, topic)]:
+        await broker.queues.prepare_take(group, request)
+        for topic in unopened:
+            async with opening(broker, security, session, group, topic):
+                await broker.queues.open(group, topic, is_kafka=request.is_kafka)
     if session.rates.produce is not None:
         request = replace(request, user=str(session.principal))
     taken = await broker.queues.take(group, request)

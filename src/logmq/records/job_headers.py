@@ -23,6 +23,8 @@ DELAY = "logmq-job-delay"
 DEDUP_ID = "logmq-job-dedup-id"
 NAMES = frozenset({DUE, DELAY, DEDUP_ID})
 
+_DEAD_LETTER = "__dlq.errors.topic"
+"""Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
 _PREFIX = b"logmq-job-d"
 _DUE_MIN_MS = 10**11
 """March 1973. A smaller number is almost certainly in seconds."""
@@ -38,8 +40,11 @@ def may_have_job_headers(body: bytes) -> bool:
 def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None]:
     """The due time and the deduplication id of a record. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
     due_ms = dedup_id = None
+    is_dead_letter = False
     for name, value in headers:
-        if name == DEDUP_ID:
+        if name == _DEAD_LETTER:
+            is_dead_letter = True
+        elif name == DEDUP_ID:
             if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
                 raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
             dedup_id = value
@@ -47,7 +52,7 @@ def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) 
             if due_ms is not None:
                 raise InvalidJobHeader(name, value, "the message already has a due time or a delay")
             due_ms = _parse_due(value or b"") if name == DUE else sent_ms + _parse_delay(value or b"")
-    return due_ms, dedup_id
+    return due_ms, None if is_dead_letter else dedup_id
 
 
 def with_due_time(headers: Headers, now_ms: int) -> Headers:

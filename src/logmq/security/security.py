@@ -13,7 +13,7 @@ from logmq.config import Config
 from logmq.errors import DiskFull, LogMQError
 from logmq.limits import SECURITY_RELOAD_INTERVAL_S
 from logmq.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
-from logmq.security.access import ALL, NOTHING, Access, RuledAccess
+from logmq.security.access import ALL, NOTHING, Access, Operation, ResourceType, RuledAccess
 from logmq.security.access_rules import AccessRules, Authorizer
 from logmq.security.addresses import plain_address
 from logmq.security.audit import Audit
@@ -116,6 +116,16 @@ class Security:
         if certificate is not None:
             session.become(Principal(certificate), Method.CERTIFICATE)
         return session
+
+    def may_copy(self, user: str, address: str, source: str, target: str) -> bool:
+        """Whether a principal at this address may read one topic and write to the other."""
+        may = self._access_of(Principal.parse(user), address).may
+        return may(Operation.READ, ResourceType.TOPIC, source) and may(Operation.WRITE, ResourceType.TOPIC, target)
+
+    def charge_produce(self, user: str, size: int) -> float:
+        """Charge so many bytes to a principal's produce quota. Returns the seconds until its debt is paid off."""
+        bucket = self.quotas.rates_of(Principal.parse(user)).produce
+        return 0.0 if bucket is None else bucket.spend(size)
 
     def _access_of(self, principal: Principal, address: str) -> Access:
         if not self.required:

@@ -51,6 +51,7 @@ class Reception:
         """Load users and rules; `stack` closes what is opened. Raises: Unavailable, StartupError."""
         security = await Security.open(engine.meta, config, clock)
         stack.callback(security.close)
+        broker.queue_users = security
         broker.metrics.logins = security.metrics
         broker.metrics.quotas, broker.metrics.audit = security.quotas.metrics, security.audit.metrics
         if config.cluster is not None:

@@ -57,3 +57,18 @@ def test_half_sent_requests_cost_bounded_memory_and_hold_up_nobody(tmp_path: Pat
         produce(broker.port, b"x" * 900_000)
         assert broker.ask(b"CONSUME orders 0") == [b"MESSAGE 0 5 first"]
         assert mark.growth_bytes() < ROOM + CLIENT_COUNT * CHUNK_SIZE_MAX
+
+
+def test_large_long_polls_give_way_to_other_requests(tmp_path: Path) -> None:
+    """A Fetch request that takes all the memory for receiving would wait for an hour."""
+    with (
+        BrokerProcess(tmp_path / "data", f"--kafka-receive-queue-size-bytes={2 * MIB}") as broker,
+        ExitStack() as stack,
+    ):
+        produce(broker.port, b"first")
+        assert broker.ask(b"PRODUCE quiet x") == [b"OK 0"]
+        partition = struct.pack(">iqi", 0, 5, MIB)
+        body = struct.pack(">iiiibih5si", -1, 3_600_000, 1, MIB, 0, 1, 5, b"quiet", 60_000) + partition * 60_000
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", broker.port)))
+        client.sendall(struct.pack(">ihhih", 10 + len(body), 1, 4, 1, -1) + body)
+        produce(broker.port, b"x" * 900_000)

@@ -10,6 +10,7 @@ import struct
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from logmq.api.kafka.job_links import JobLinks
 from logmq.broker.queues.jobs import TakeRequest
 from logmq.client import Client as TextClient
 from logmq.client.errors import ConnectionLost
+from logmq.client.http_link import HttpLink
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.security.acl import parse_rule
 from logmq.testing import Broker
@@ -176,6 +178,38 @@ def test_an_acknowledgement_that_is_lost_and_then_too_late_raises(
     monkeypatch.setattr(JobLinks, "ask", lose_the_request)
     with pytest.raises(logmq.JobFinished if is_finished_by_another else logmq.LockLost):
         getattr(job, outcome)()
+
+
+@pytest.mark.parametrize("is_carried_out", [False, True])
+def test_repeated_administration_reports_the_true_outcome(
+    broker: Broker, name: str, is_carried_out: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first attempt at each change is lost, or its answer is."""
+    topic, queue = filled(broker, name, b"done", b"dead", b"ready")
+    jobs, ask, seen = topic.jobs(name), HttpLink.ask, set()
+    next(jobs).done()
+    next(jobs).reject()
+
+    async def lose_the_first(link: HttpLink, method: str, *arguments: Any, idempotency_key: str = "") -> bytes:
+        is_lost = method != "GET" and idempotency_key not in seen
+        seen.add(idempotency_key)
+        if not is_lost:
+            return await ask(link, method, *arguments, idempotency_key=idempotency_key)
+        with suppress(logmq.LogMQError):
+            if is_carried_out:
+                await ask(link, method, *arguments, idempotency_key=idempotency_key)
+        raise ConnectionLost("it is lost")
+
+    monkeypatch.setattr(HttpLink, "ask", lose_the_first)
+    assert (queue.retry_all(), queue.cancel("0-2")) == (1, 1)
+    with pytest.raises(logmq.JobFinished):
+        queue.cancel("0-0")
+    broker.create_topic(f"{name}-new")
+    with pytest.raises(logmq.TopicExists):
+        broker.create_topic(f"{name}-new")
+    broker.delete_topic(f"{name}-new")
+    with pytest.raises(logmq.UnknownTopic):
+        broker.delete_topic(f"{name}-new")
 
 
 def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues.registry import QueueRegistry
 from logmq.config import SETTINGS, Config
-from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
+from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, QUEUE_SETTINGS
 from logmq.config.kinds import SettingKind
 from logmq.errors import InvalidSetting, shown
 from logmq.limits import GROUP_SETTINGS_MAX
@@ -95,13 +95,17 @@ class GroupSettings:
             raise InvalidSetting(next(iter(values)), f"at most {GROUP_SETTINGS_MAX} groups can have settings")
         return values
 
-    async def alter(self, group: str, changes: Mapping[str, str | None]) -> None:
+    async def alter(self, group: str, changes: Mapping[str, str | None], named_by: Sequence[str] = ()) -> None:
         """Change a group's settings. Durability: they survive, and are in force, when this returns.
 
-        Raises: as `check`, and DiskFull, Unavailable.
+        `named_by` is stored as `NAMED_BY` if the dead-letter topic changes. Raises: as `check`, DiskFull, Unavailable.
         """
         async with self._changing:
-            await self._store(group, self.check(group, changes))
+            values = self.check(group, changes)
+            if DEAD_LETTER_TOPIC in changes:
+                values.pop(NAMED_BY, None)
+                values |= {NAMED_BY: list(named_by)} if named_by else {}
+            await self._store(group, values)
         if self.on_altered is not None:
             await self.on_altered(group)
 

@@ -26,6 +26,9 @@ only offsets; the messages stay in their topic, and are read when a worker takes
     key_order.py     one job at a time for each key
     dead_letters.py  moves failed jobs to the dead-letter topic, exactly once
     letter_lookup.py finds the dead letter of a job again
+    letter_topics.py names the automatic dead-letter topics, and finds those of a deleted topic
+    holds.py         keeps retention and compaction from deleting unfinished jobs
+    users.py         the rights and quotas that apply to dead letters
     admin.py         reports, lists, retries and cancels jobs
     state.py         the durable state and its changes, without I/O
     job_list.py      millions of jobs in little memory

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
 from logmq.broker.queues.held_back import HeldJobs
+from logmq.broker.queues.holds import problems_of
 from logmq.broker.queues.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
@@ -19,7 +20,6 @@ from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state import Buried, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
-from logmq.model import TopicMetadata
 from logmq.turns import in_turns
 
 _RETRIED, _CANCELLED = "retried", "cancelled"
@@ -77,7 +77,7 @@ def report(served: ServedQueue) -> QueueReport:
         ],
         workers=_workers(queue),
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
-        problems=[*queue.problems.values(), *(() if topic is None else _held_retention(queue, topic, oldest_ms))],
+        problems=[*queue.problems.values(), *(() if topic is None else problems_of(queue, topic, oldest_ms))],
     )
 
 
@@ -90,15 +90,6 @@ def _workers(queue: Queue) -> list[WorkerReport]:
             if lock.started_ms < since_ms.get(name, NEVER):
                 since_ms[name] = lock.started_ms
     return [WorkerReport(name, counts[name], since_ms.get(name)) for name in sorted(counts)]
-
-
-def _held_retention(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]:
-    retention_ms = topic.settings.retention_ms
-    if retention_ms is None or not topic.settings.may_delete or not queue.settings.holds_retention:
-        return []
-    if oldest_ms >= queue.context.clock.now_ms() - retention_ms:
-        return []
-    return ["jobs have been ready for longer than retention.ms, so the topic grows; start workers or delete the group"]
 
 
 # -- listing -----------------------------------------------------------------------------------------------------------

@@ -8,8 +8,9 @@ state. The queue of a deleted topic leaves the log first, since only its entry p
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -170,7 +171,7 @@ class QueueCoordinator:
             if registration is None:  # an attempt to delete it has failed halfway
                 await self._register(served.queue.state, kafka_only=is_kafka)
             elif registration.kafka_only and not is_kafka:
-                await self._registry.set(group, name, replace(registration, kafka_only=False))
+                await self._registry.update(group, name, kafka_only=False)
                 await self._copy_settings(served.queue.state)
             return served
 
@@ -186,20 +187,29 @@ class QueueCoordinator:
             await broker.groups.settings.reload()
         topic = broker.topics.get(name)
         kafka_only = is_kafka and self._registry.is_kafka_only(group)
-        starts = await self._starts(topic, queue_settings(broker.groups.settings.own(group), kafka_only=kafka_only))
+        settings = queue_settings(broker.groups.settings.own(group), broker.config, kafka_only=kafka_only)
+        starts = await self._starts(topic, settings)
         state = self._add_state(group, name, topic.id, self._next_version(0), starts)
         if (copy := self._new_copy(state, kafka_only=is_kafka)) is not None:
             self._store_copy(state, copy)
         try:
             await self.log.flush()
-            await self._register(state, kafka_only=is_kafka)
+            await self._register(state, kafka_only=is_kafka, is_limited=broker.config.authentication == "required")
         except LogMQError:
             self.log.change(Deleted(state.number))
             raise
         if self.log.is_closed:
             raise NotCoordinator(group)
         served = self._queues[group, name] = ServedQueue(Queue(state, self.log, self._context))
+        with suppress(LogMQError):  # it is tried again before the first letter
+            await served.dead_letters.choose_name()
         return served
+
+    async def lift_limit(self, group: str, topic: str) -> None:
+        """See `Queues.lift_limit`."""
+        async with self._changing:
+            if self._registry.is_limited(group, topic):
+                await self._registry.update(group, topic, is_limited=False)
 
     async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
         """Where a new queue starts in each partition."""
@@ -226,12 +236,19 @@ class QueueCoordinator:
     def _next_version(self, version: int) -> int:
         return max(version + 1, self._context.clock.now_ms())
 
-    async def _register(self, state: QueueState, *, kafka_only: bool, awaits_topic: bool = False) -> None:
-        starts = {index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())}
-        entry = Registration(0 if awaits_topic else state.topic_id, state.version, kafka_only, starts)
-        old = self._registry.of_group(state.group).get(state.topic) or entry
-        settings_version = max(old.settings_version, 0 if state.settings is None else state.settings.version)
-        entry = replace(entry, settings_version=settings_version, letters=old.letters)
+    async def _register(
+        self, state: QueueState, *, kafka_only: bool, awaits_topic: bool = False, is_limited: bool = False
+    ) -> None:
+        """Store the entry of a queue. `is_limited` is only for a new entry."""
+        old = self._registry.of_group(state.group).get(state.topic) or Registration(0, 0, is_limited=is_limited)
+        entry = replace(
+            old,
+            topic_id=0 if awaits_topic else state.topic_id,
+            version=state.version,
+            kafka_only=kafka_only,
+            starts={index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())},
+            settings_version=max(old.settings_version, 0 if state.settings is None else state.settings.version),
+        )
         await self._registry.set(state.group, state.topic, entry)
 
     async def delete(self, group: str, topic: str | None) -> None:
@@ -325,6 +342,7 @@ class QueueCoordinator:
                     served.intake.restart()
                 if topic is not None or self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S:
                     served.tidied_s = self._context.clock.monotonic()
+                    await served.dead_letters.choose_name()
                     await served.dead_letters.forget_deleted()
                     served.dead_letters.lookup.report()
                     await self._update_entry(served)
@@ -338,18 +356,6 @@ class QueueCoordinator:
                 await self._update_entry(served)
             await self.log.flush()
 
-    async def retry(self, group: str, topic: str, ids: list[JobId] | None, states: Collection[JobState]) -> int:
-        """See `Queues.retry`. The dead letters are held first, as they may have to stand in for their jobs."""
-        served = self.find(group, topic)
-        served.retry_count += JobState.DEAD in states
-        try:
-            await self._update_entry(served)
-            count = await admin.retry(served, ids, states)
-        finally:
-            served.retry_count -= JobState.DEAD in states
-        await self.log.flush()
-        return count
-
     async def _update_entry(self, served: ServedQueue) -> None:
         """Bring the copy of the settings and the hold on dead letters up to date. Raises: DiskFull, Unavailable."""
         state = served.queue.state
@@ -358,14 +364,14 @@ class QueueCoordinator:
             if entry is not None and served.queue.closed is None:
                 served.queue.advance()
                 if (letters := served.dead_letters.needed(with_dead=bool(served.retry_count))) != entry.letters:
-                    await self._registry.set(state.group, state.topic, replace(entry, letters=letters))
+                    await self._registry.update(state.group, state.topic, letters=letters)
                 await self._copy_settings(state)
 
     async def _copy_settings(self, state: QueueState) -> None:
         """The entry gets the new version first, so the copy is newer than it only if Meta has gone back in time."""
         entry = self._registry.of_group(state.group)[state.topic]
         if (copy := self._new_copy(state, kafka_only=entry.kafka_only)) is not None:
-            await self._registry.set(state.group, state.topic, replace(entry, settings_version=copy.version))
+            await self._registry.update(state.group, state.topic, settings_version=copy.version)
             self._store_copy(state, copy)
 
     def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
@@ -378,6 +384,38 @@ class QueueCoordinator:
 
     def _store_copy(self, state: QueueState, copy: SettingsCopy) -> None:
         self.log.change(Scanned(state.number, 0, state.partitions[0].cursor, settings=copy))
+
+    # -- retrying and cancelling -------------------------------------------------------------------------------------
+
+    async def retry(
+        self, group: str, topic: str, ids: list[JobId] | None, states: Collection[JobState], request_id: str
+    ) -> int:
+        """See `Queues.retry`. The dead letters are held first, as they may have to stand in for their jobs."""
+        served = self.find(group, topic)
+        served.retry_count += JobState.DEAD in states
+        try:
+            await self._update_entry(served)
+            return await self._once(served, request_id, partial(admin.retry, served, ids, states))
+        finally:
+            served.retry_count -= JobState.DEAD in states
+
+    async def cancel(
+        self, group: str, topic: str, ids: list[JobId] | None, states: Collection[JobState], request_id: str
+    ) -> int:
+        """See `Queues.cancel`."""
+        served = await self.find_or_create(group, topic)
+        return await self._once(served, request_id, partial(admin.cancel, served, ids, states))
+
+    async def _once(self, served: ServedQueue, request_id: str, change: Callable[[], Awaitable[int]]) -> int:
+        """Change jobs and store their number, unless an earlier request with this id has done so."""
+        state = served.queue.state
+        async with served.requests_lock:  # a repeated request may arrive while the first is in progress
+            if (count := state.results.get(request_id)) is None:
+                count = await change()
+                if request_id:
+                    self.log.change(Scanned(state.number, 0, state.partitions[0].cursor, results={request_id: count}))
+        await self.log.flush()
+        return count
 
     # -- workers -----------------------------------------------------------------------------------------------------
 

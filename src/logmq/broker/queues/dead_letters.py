@@ -13,9 +13,7 @@ step 3 the jobs are listed as dead, are never handed out, and keep retention fro
 from __future__ import annotations
 
 import asyncio
-import re
 from contextlib import suppress
-from hashlib import sha256
 
 from msgspec.structs import replace
 
@@ -24,6 +22,7 @@ from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
+from logmq.broker.queues.letter_topics import dead_letter_topic, is_name_taken, settings_for
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.recovery import may_have_had_id
 from logmq.broker.queues.state import Buried, Destination, Failure, Move, Moving
@@ -39,7 +38,7 @@ from logmq.errors import (
     UnknownTopic,
     ValuesOnly,
 )
-from logmq.limits import DEAD_LETTER_RETRY_S, DEAD_LETTERS_AT_ONCE, GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
+from logmq.limits import DEAD_LETTER_RETRY_S, DEAD_LETTERS_AT_ONCE, READ_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord, batch_of, encode_fields
 from logmq.storage.calls import all_stored
@@ -50,20 +49,9 @@ REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"
 """Only a dead letter that is a copy of its message has it."""
 
-_HEADROOM_SIZE = 16 * KIB
-"""By how much a dead letter may be larger than its message."""
 _EPOCH_MAX = 32_000
-
-
-def dead_letter_topic(group: str, topic: str, setting: str) -> str | None:
-    """The name of a queue's dead-letter topic, for this value of its group's setting."""
-    if setting != AUTOMATIC:
-        return setting or None
-    name = f"dlq.{topic}.{group}"
-    legal = re.sub(r"[^A-Za-z0-9._-]", "_", name)
-    if legal == name and len(name) <= TOPIC_NAME_SIZE_MAX:
-        return name
-    return f"{legal[: TOPIC_NAME_SIZE_MAX - 9]}-{sha256(name.encode()).hexdigest()[:8]}"
+_QUOTA_PAUSE_S = 0.5
+"""How often a queue looks at the letters that wait for a quota."""
 
 
 def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
@@ -90,6 +78,8 @@ class DeadLetters:
         """The id and the last epoch. Each move has a new epoch, which fences any late copy of an earlier one."""
         self._starts: dict[Destination, int] = {}
         """Where each dead-letter partition began when it was last checked."""
+        self._has_usual_name = False
+        """Whether the usual name of the automatic topic is known to be this queue's."""
         queue.on_failed = self.start
         self.start()
 
@@ -101,7 +91,18 @@ class DeadLetters:
 
     def topic_name(self) -> str | None:
         """The dead-letter topic that the settings name now."""
-        return dead_letter_topic(self._state.group, self._state.topic, self._queue.settings.dead_letter_topic)
+        group, topic = self._state.group, self._state.topic
+        entry = self._broker.queue_registry.of_group(group).get(topic)
+        is_unique = entry is not None and entry.has_unique_name
+        return dead_letter_topic(group, topic, self._queue.settings.dead_letter_topic, is_unique=is_unique)
+
+    async def choose_name(self) -> None:
+        """Take a unique name for the automatic topic if another queue has the usual one. Raises: Unavailable."""
+        group, topic = self._state.group, self._state.topic
+        if not self._has_usual_name and self.topic_name() == dead_letter_topic(group, topic, AUTOMATIC):
+            self._has_usual_name = not await is_name_taken(self._broker, group, topic)
+            if not self._has_usual_name:
+                await self._broker.queue_registry.update(group, topic, has_unique_name=True)
 
     def start(self) -> None:
         """Move the failed jobs in the background."""
@@ -127,7 +128,7 @@ class DeadLetters:
             waiting, self._waiting = self._waiting, []
             try:
                 async with self.lock:
-                    await self._move_all()
+                    is_throttled = await self._move_all()
             except LogMQError as error:
                 problem = f"dead letters stay in the queue until they can be stored in {self.topic_name()}: {error}"
                 self._queue.report_problem("dead letters", problem)
@@ -135,28 +136,36 @@ class DeadLetters:
                 await asyncio.sleep(DEAD_LETTER_RETRY_S)
             else:
                 self._queue.problems.pop("dead letters", None)
+                if is_throttled:
+                    self._release(waiting)
+                    await asyncio.sleep(_QUOTA_PAUSE_S)
             finally:
                 self._release(waiting)
         self._queue.problems.pop("dead letters", None)
         self._release(self._waiting)
         self._task, self._waiting = None, []
+        self._queue.payers.clear()
 
     # -- moving ------------------------------------------------------------------------------------------------------
 
-    async def _move_all(self) -> None:
-        """Move the jobs that have failed by now. Raises: LogMQError, after moving all that can be moved."""
+    async def _move_all(self) -> bool:
+        """Move the jobs that have failed by now. Returns whether some have to wait for a user's quota.
+
+        Raises: LogMQError, after moving all that can be moved.
+        """
         if self._state.move is not None:
             await self._resume(self._state.move)
         self._queue.advance()
-        failed = {index: sorted(jobs.failed) for index, jobs in self._state.partitions.items() if jobs.failed}
+        await self.choose_name()
         if (name := self.topic_name()) is None:
-            for index, offsets in failed.items():
+            for (index, _), offsets in self._failed().items():
                 self._queue.finish(index, offsets)
-            return
-        target, refusal = await self._open_target(name), None
-        for index, offsets in failed.items():
+            self._queue.wake()
+            return False
+        target, refusal, is_throttled = await self._open_target(name), None, False
+        for (index, user), offsets in self._failed().items():
             position = 0
-            while position < len(offsets):
+            while position < len(offsets) and not self._charge(user, 0):
                 letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
                 position += len(letters)
                 refusals = {
@@ -166,8 +175,25 @@ class DeadLetters:
                 refusal = next(filter(None, refusals.values()), refusal)
                 if fitting := {offset: letters[offset] for offset, error in refusals.items() if error is None}:
                     await self._move(index, fitting, Destination(name, target.id, index % target.partition_count))
+                    self._charge(user, sum(map(size_of, fitting.values())))
+            is_throttled |= position < len(offsets)
         if refusal is not None:
             raise refusal
+        return is_throttled
+
+    def _failed(self) -> dict[tuple[int, str], list[int]]:
+        """The offsets of the failed jobs, by their partition and the user who pays for their letters."""
+        failed: dict[tuple[int, str], list[int]] = {}
+        payers = self._queue.payers
+        for index, jobs in self._state.partitions.items():
+            for offset in sorted(jobs.failed):
+                failed.setdefault((index, payers.get(JobId(index, offset), "") if payers else ""), []).append(offset)
+        return failed
+
+    def _charge(self, user: str, size: int) -> bool:
+        """Charge letters to a user's produce quota. Returns whether it is exceeded."""
+        users = self._broker.queue_users
+        return bool(user and users is not None and users.charge_produce(user, size))
 
     def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
         """The damage that keeps a letter from having the copy of its message, for which it has to wait."""
@@ -180,18 +206,29 @@ class DeadLetters:
         source, topics = self._queue.topic(), self._broker.topics
         if name == source.name:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
+        self._check_rights(name)
         try:
             target = await topics.find(name)
         except UnknownTopic:
             if self._queue.settings.dead_letter_topic != AUTOMATIC:
                 raise
+            settings = settings_for(self._broker, self._state.group, source)
             with suppress(TopicExists):
-                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=_settings_for(source))
+                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
             target = await topics.find(name)
         target = await self._broker.choose_format(target, lambda _: True)
         if target.format is Format.PLAIN:
             raise ValuesOnly(name, "headers", "headers")
         return target
+
+    def _check_rights(self, target: str) -> None:
+        """Dead letters are copied with the rights of the user who named their topic. Raises: InvalidSetting."""
+        users, source = self._broker.queue_users, self._state.topic
+        if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
+            user, address = named_by
+            if users is None or not users.may_copy(user, address, source, target):
+                reason = f"it was set by {user}, who needs the rights to read {source} and to write to {target}"
+                raise InvalidSetting(DEAD_LETTER_TOPIC, reason)
 
     async def _letters(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
         """The dead letters for the first of these failed jobs, as many as make a batch."""
@@ -252,6 +289,8 @@ class DeadLetters:
         attempts = [failed[offset].attempts for offset in move.offsets]
         jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
         self._queue.log.change(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
+        for offset in move.offsets if self._queue.payers else ():
+            self._queue.payers.pop(JobId(move.partition, offset), None)
         self._queue.wake()  # it hands out nothing while too many jobs have failed
 
     # -- reading -----------------------------------------------------------------------------------------------------
@@ -273,7 +312,8 @@ class DeadLetters:
     def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
         """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
         needed: dict[str, dict[int, int]] = {}
-        for jobs in self._state.partitions.values() if self._queue.settings.holds_retention else ():
+        is_limited = self._broker.queue_registry.is_limited(self._state.group, self._state.topic)
+        for jobs in self._state.partitions.values() if self._queue.settings.holds_retention and not is_limited else ():
             for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
                 if letters.count:
                     offsets = needed.setdefault(topic, {})
@@ -283,10 +323,12 @@ class DeadLetters:
     async def recover(self) -> None:
         """Check the letters after a start, and give an automatic topic its settings back. Raises: LogMQError."""
         await self.lookup.check()
+        await self.choose_name()
         if self._queue.settings.dead_letter_topic == AUTOMATIC and (name := self.topic_name()) is not None:
             topic = self._broker.topics.get(name)
             if topic.is_found and not topic.overrides:
-                await self._broker.topics.alter(name, overrides=_settings_for(self._queue.topic()))
+                settings = settings_for(self._broker, self._state.group, self._queue.topic())
+                await self._broker.topics.alter(name, overrides=settings)
 
     async def forget_deleted(self) -> None:
         """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
@@ -302,17 +344,6 @@ class DeadLetters:
                 for index, jobs in partitions.items():
                     if gone := [offset for offset, at, _ in jobs.dead[destination].entries() if at < start]:
                         self._queue.finish(index, gone)
-
-
-def _settings_for(source: TopicMetadata) -> dict[str, str]:
-    """The settings of the dead-letter topic that the broker creates for a topic."""
-    size = min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)
-    return {
-        "max.message.bytes": str(size),
-        "cleanup.policy": "delete",
-        "retention.ms": "none",
-        "retention.bytes": "none",
-    }
 
 
 def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:

@@ -212,6 +212,10 @@ class JobState(StrEnum):
     DEAD = "dead"
 
 
+NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)
+NOT_READY = (JobState.DELAYED, JobState.DEAD)
+
+
 class JobReport(Struct, frozen=True, array_like=True):
     """One job, as it is listed."""
 

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
 from logmq.broker.queues.coordinator import QueueCoordinator
-from logmq.broker.queues.job_list import NEVER
+from logmq.broker.queues.holds import Holds, Starts
 from logmq.broker.queues.jobs import (
+    NOT_READY,
+    NOT_RUNNING,
     Ack,
     JobId,
     JobReport,
@@ -25,6 +27,7 @@ from logmq.broker.queues.jobs import (
     check_range,
     check_take,
 )
+from logmq.broker.queues.letter_topics import automatic_topics_of
 from logmq.broker.queues.queue import TOKEN_MIN, QueueContext, shortened, unknown_attempt
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
@@ -55,9 +58,6 @@ _WAIT_SLICE_MS = 10_000
 """A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
 _STOP_TIME_MAX_S = 2.0
 
-NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)
-NOT_READY = (JobState.DELAYED, JobState.DEAD)
-
 
 class Queues:
     """Belongs to the event loop's thread. Callers check the client's rights, see `protocols/jobs.py`.
@@ -76,6 +76,7 @@ class Queues:
         self._store = store
         self._registry = broker.queue_registry
         self._context = QueueContext(broker, clock, JobReader(broker), self.settings_of)
+        self._holds = Holds(self._context, store, self._all_start_offsets)
         self._settings: dict[str, QueueSettings] = {}
         self._settings_version = -1
         self._tidying: asyncio.Task[None] | None = None
@@ -135,7 +136,9 @@ class Queues:
             self._settings_version, self._settings = version, {}
         settings = self._settings.get(group)
         if settings is None:
-            settings = queue_settings(own.own(group), kafka_only=self._registry.is_kafka_only(group))
+            settings = queue_settings(
+                own.own(group), self._broker.config, kafka_only=self._registry.is_kafka_only(group)
+            )
             if self._registry.of_group(group):
                 self._settings[group] = settings
         return settings
@@ -175,6 +178,11 @@ class Queues:
     async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
         await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
 
+    @routed("queues.lift_limit")
+    async def lift_limit(self, group: str, topic: str) -> None:
+        """Let a queue hold its topic back for as long as it needs. Durability: when it returns. Raises: DiskFull."""
+        await self.coordinators.of(group).lift_limit(group, topic)
+
     async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
         """Replace a Kafka group's queue that the broker has lost. At `latest` it would skip the jobs sent since then.
 
@@ -186,14 +194,17 @@ class Queues:
             if offsets := {index: end.offset for index, end in ends.items() if end is not None}:
                 await self.seek(group, topic.name, offsets, is_kafka=True)
 
+    async def prepare_take(self, group: str, request: TakeRequest) -> None:
+        """Check a request, so that a wrong one creates no queue. Raises: InvalidJobRequest, UnknownTopic."""
+        await self._prepare(group, check_take(request).topics)
+
     async def take(self, group: str, request: TakeRequest) -> list[Taken]:
         """Lock jobs for a worker; empty if none was ready within `wait_ms`. Missing queues are created.
 
         Cancel the call if the client goes away: it then holds no jobs.
         Raises: InvalidJobRequest, UnknownPartition, and as `open`.
         """
-        check_take(request)
-        await self._prepare(group, request.topics)
+        await self.prepare_take(group, request)
         while request.wait_ms > _WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
             if taken := await self._take(group, replace(request, wait_ms=_WAIT_SLICE_MS)):
@@ -308,24 +319,36 @@ class Queues:
     # -- changing queues ---------------------------------------------------------------------------------------------
 
     async def retry(
-        self, group: str, topic: str, ids: Sequence[JobId] | None, states: Sequence[JobState] = NOT_READY
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_READY,
+        request_id: str = "",
     ) -> int:
         """Make dead or delayed jobs ready now, for this group only. Returns how many there were.
 
         It is these jobs, all or none of them, or with None all jobs in `states`. A dead job starts again with its first
-        attempt. Durability: when it returns.
+        attempt. A call that repeats the `request_id` of a successful one gets its result. Durability: when it returns.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
         await self._check_exists(group)
-        return await self._retry(group, topic, None if ids is None else list(ids), list(states))
+        return await self._retry(group, topic, None if ids is None else list(ids), list(states), request_id)
 
     @routed("queues.retry", once=True)
-    async def _retry(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
-        return await self.coordinators.of(group).retry(group, topic, ids, set(states))
+    async def _retry(
+        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+    ) -> int:
+        return await self.coordinators.of(group).retry(group, topic, ids, set(states), request_id)
 
     async def cancel(
-        self, group: str, topic: str, ids: Sequence[JobId] | None, states: Sequence[JobState] = NOT_RUNNING
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_RUNNING,
+        request_id: str = "",
     ) -> int:
         """Drop jobs that are not running, for this group only. Returns how many there were.
 
@@ -334,14 +357,13 @@ class Queues:
         """
         _check_states(states, NOT_RUNNING, "cancelled")
         await self._prepare(group, [topic])
-        return await self._cancel(group, topic, None if ids is None else list(ids), list(states))
+        return await self._cancel(group, topic, None if ids is None else list(ids), list(states), request_id)
 
     @routed("queues.cancel", once=True)
-    async def _cancel(self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState]) -> int:
-        coordinator = self.coordinators.of(group)
-        count = await admin.cancel(await coordinator.find_or_create(group, topic), ids, set(states))
-        await coordinator.log.flush()
-        return count
+    async def _cancel(
+        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+    ) -> int:
+        return await self.coordinators.of(group).cancel(group, topic, ids, set(states), request_id)
 
     async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
@@ -371,6 +393,10 @@ class Queues:
     async def _delete(self, group: str, topic: str | None) -> None:
         await uninterrupted(self.coordinators.of(group).delete(group, topic))
 
+    async def letter_topics_of(self, topic: str) -> list[str]:
+        """The dead-letter topics that are deleted together with a topic. Raises: Unavailable."""
+        return await automatic_topics_of(self._broker, topic)
+
     # -- in the background -------------------------------------------------------------------------------------------
 
     async def tidy(self, topic: str | None = None) -> None:
@@ -382,38 +408,19 @@ class Queues:
         while True:
             await asyncio.sleep(_TIDY_INTERVAL_S)
             await self.tidy()
-            await self._update_holds()
+            await self._holds.update()
 
-    async def _update_holds(self) -> None:
-        """Tell retention and compaction here how far the queues of their topics have come."""
-        topics = [name for name in self._registry.topics() if self._may_delete_from(name)]
-        if not topics:
-            return
-        version, router = self._registry.version, self.coordinators.router
-        answers = [await self._start_offsets(topics)]
-        answers += [] if router is None else await router.call_others(self._start_offsets, topics)
-        for topic in topics if version == self._registry.version else ():
-            by_group = {group: starts for answer in answers for group, starts in answer.get(topic, {}).items()}
-            holding = [group for group in self._registry.of_topic(topic) if self.settings_of(group).holds_retention]
-            if all(group in by_group for group in holding):  # otherwise the last offsets stay in force
-                count = self._broker.topics.get(topic).partition_count if self._may_delete_from(topic) else 0
-                starts = [by_group[group] for group in holding]
-                self._registry.set_holds(
-                    topic, {index: min([one.get(index, 0) for one in starts], default=NEVER) for index in range(count)}
-                )
-
-    def _may_delete_from(self, name: str) -> bool:
-        try:
-            topic = self._broker.topics.get(name)
-        except UnknownTopic:
-            return False
-        deletes = topic.settings.has_retention or topic.settings.is_compacted
-        return deletes and any(map(self._store.leads, topic.partitions()))
+    async def _all_start_offsets(self, topics: list[str]) -> Starts:
+        found, router = await self._start_offsets(topics), self.coordinators.router
+        for answer in [] if router is None else await router.call_others(self._start_offsets, topics):
+            for topic, starts in answer.items():
+                found[topic] |= starts
+        return found
 
     @served("queues.start_offsets")
-    async def _start_offsets(self, topics: list[str]) -> dict[str, dict[str, dict[int, int]]]:
-        """For the queues of these topics here, the first offset that each needs: by topic, group and partition."""
-        found: dict[str, dict[str, dict[int, int]]] = {topic: {} for topic in topics}
+    async def _start_offsets(self, topics: list[str]) -> Starts:
+        """The starts of the queues of these topics here."""
+        found: Starts = {topic: {} for topic in topics}
         for state in [one.queue.state for one in self._here() if one.queue.state.topic in found]:
             found[state.topic][state.group] = {index: jobs.start_offset() for index, jobs in state.partitions.items()}
         return found

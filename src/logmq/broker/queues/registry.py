@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
-from logmq.model import TopicPartition
+from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Meta
 
 KIND = "queue"
@@ -33,6 +33,10 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     """That of the queue's copy of its group's settings. If the copy is newer, Meta has gone back in time."""
     letters: dict[str, dict[int, int]] = {}
     """By dead-letter topic and partition, the offset from which letters may have to stand in for jobs."""
+    is_limited: bool = False
+    """Whether only readers of its topic have used it, so that it cannot keep messages for ever. See `holds.py`."""
+    has_unique_name: bool = False
+    """Whether another queue has the usual name of its dead-letter topic. See `letter_topics.py`."""
 
 
 class QueueRegistry:
@@ -42,7 +46,10 @@ class QueueRegistry:
         self._meta = meta
         self._by_group: dict[str, dict[str, Registration]] = {}
         self._by_topic: dict[str, dict[str, Registration]] = {}
-        self._holds: dict[str, Mapping[int, int]] = {}
+        self._starts: dict[tuple[str, str], Mapping[int, int]] = {}
+        """By group, topic and partition, the offset from which a queue needs its topic."""
+        self._limits: dict[str, tuple[int, Mapping[int, int]]] = {}
+        """By topic, its id and the offsets before which limited queues hold nothing back."""
         self._letter_holds: dict[str, dict[tuple[str, str], Mapping[int, int]]] = {}
         """By dead-letter topic and queue. The inner dictionaries are replaced, not changed, as threads read them."""
         self._changing = asyncio.Lock()
@@ -74,6 +81,11 @@ class QueueRegistry:
         """Whether the group has Kafka's defaults. True for a group without queues."""
         return all(one.kafka_only for one in self.of_group(group).values())
 
+    def is_limited(self, group: str, topic: str) -> bool:
+        """See `Registration.is_limited`."""
+        entry = self.of_group(group).get(topic)
+        return entry is not None and entry.is_limited
+
     async def reload(self) -> None:
         """Read the entries, as another broker may have changed some. Raises: Unavailable."""
         async with self._changing:
@@ -88,9 +100,18 @@ class QueueRegistry:
     async def set(self, group: str, topic: str, registration: Registration | None) -> None:
         """Add, change or remove an entry. Durability: when it returns. Raises: DiskFull, Unavailable."""
         async with self._changing:
-            text = None if registration is None else msgspec.json.encode(registration).decode()
-            await self._meta.change_entries(KIND, {f"{group} {topic}": text})
-            self._enter(group, topic, registration)
+            await self._store(group, topic, registration)
+
+    async def update(self, group: str, topic: str, **fields: object) -> None:
+        """Change some fields of an entry, if it exists. Only its coordinator may. Durability and errors: as `set`."""
+        async with self._changing:
+            if (entry := self.of_group(group).get(topic)) is not None:
+                await self._store(group, topic, msgspec.structs.replace(entry, **fields))
+
+    async def _store(self, group: str, topic: str, registration: Registration | None) -> None:
+        text = None if registration is None else msgspec.json.encode(registration).decode()
+        await self._meta.change_entries(KIND, {f"{group} {topic}": text})
+        self._enter(group, topic, registration)
 
     def _enter(self, group: str, topic: str, registration: Registration | None) -> None:
         if (old := self.of_group(group).get(topic)) == registration:
@@ -102,12 +123,14 @@ class QueueRegistry:
             if not self._letter_holds[name]:
                 del self._letter_holds[name]
         self.version += 1
-        self._holds.pop(topic, None)
+        self._starts.pop((group, topic), None)
         for index, outer, inner in ((self._by_group, group, topic), (self._by_topic, topic, group)):
             if registration is not None:
                 index.setdefault(outer, {})[inner] = registration
             elif index[outer].pop(inner) and not index[outer]:
                 del index[outer]
+        if topic not in self._by_topic:
+            self._limits.pop(topic, None)
         self.on_change()
 
     # -- retention ---------------------------------------------------------------------------------------------------
@@ -119,10 +142,20 @@ class QueueRegistry:
         """
         topic, index = partition
         offsets = [one[index] for one in self._letter_holds.get(topic, {}).values() if index in one]
-        if topic in self._by_topic:
-            offsets.append(self._holds.get(topic, {}).get(index, 0))
+        topic_id, limits = self._limits.get(topic, (0, {}))
+        for group, entry in dict(self.of_topic(topic)).items():
+            start = self._starts.get((group, topic), {}).get(index, 0)
+            offsets.append(
+                max(start, limits.get(index, 0)) if entry.is_limited and entry.topic_id == topic_id else start
+            )
         return min(offsets, default=None)
 
-    def set_holds(self, topic: str, offsets: Mapping[int, int]) -> None:
-        """Record the offsets from which all the queues of a topic need its partitions."""
-        self._holds[topic] = offsets
+    def set_start(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
+        """Record the offsets from which a queue needs the partitions of its topic."""
+        if topic in self.of_group(group):
+            self._starts[group, topic] = offsets
+
+    def set_limits(self, topic: TopicMetadata, offsets: Mapping[int, int]) -> None:
+        """Record the offsets before which the limited queues of a topic hold nothing back."""
+        if topic.name in self._by_topic:
+            self._limits[topic.name] = topic.id, offsets

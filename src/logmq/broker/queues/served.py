@@ -51,6 +51,8 @@ class ServedQueue:
         self.damage = Damage(queue)
         self.intake = Intake(queue, self.damage)
         self.dead_letters = DeadLetters(queue, self.damage)
+        self.requests_lock = asyncio.Lock()
+        """Held by a request that retries or cancels jobs."""
         self.retry_count = 0
         """Calls in progress that send dead jobs back."""
         self.tidied_s = float("-inf")

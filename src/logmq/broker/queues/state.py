@@ -27,6 +27,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _ITEMS_PER_ROW = 5_000
+_RESULTS_MAX = 100
 _TOKEN_RANGES_MAX = 32
 """A queue starts a new range each time it is loaded."""
 
@@ -173,6 +174,7 @@ class Scanned(_Change, frozen=True, tag=4):
     settings: SettingsCopy | None = None
     """Each of these three replaces what the state has, unless it is None."""
     endings: list[Ending] = []
+    results: dict[str, int] = {}
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -364,6 +366,8 @@ class QueueState:
         """The tokens of the locks that it has had lately. Any other receipt may be for a message that was lost."""
         self.endings: OrderedDict[tuple[int, int], Ending] = OrderedDict()
         """The attempts that failed last, by token and offset. They tell a repeated acknowledgement from a late one."""
+        self.results: dict[str, int] = {}
+        """How many jobs the last requests have retried or cancelled, by their ids."""
 
     def has_had_token(self, token: int) -> bool:
         """Whether a lock of this queue is known to have had this token."""
@@ -433,6 +437,8 @@ class QueueState:
         for dedup_id, time_ms in change.dedup_ids.items():
             self.dedup_ids.pop(dedup_id, None)  # unlike `move_to_end`, this keeps the underlying dict in order, too
             self.dedup_ids[dedup_id] = time_ms
+        if change.results:
+            self.results = dict(list((self.results | change.results).items())[-_RESULTS_MAX:])
         for ending in change.endings:
             self.endings[ending.token, ending.offset] = ending
             if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
@@ -498,10 +504,11 @@ class QueueState:
         number = self.number
         first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
         partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
-        cursor = self.partitions[0].cursor if self.dedup_ids or self.settings or self.endings else 0
+        cursor = self.partitions[0].cursor if self.dedup_ids or self.settings or self.endings or self.results else 0
         ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in _in_pieces(self.dedup_ids))
         last: list[Change] = [] if self.settings is None else [Scanned(number, 0, cursor, settings=self.settings)]
-        last += [Scanned(number, 0, cursor, endings=list(self.endings.values()))] if self.endings else []
+        if self.endings or self.results:
+            last.append(Scanned(number, 0, cursor, endings=list(self.endings.values()), results=self.results))
         return chain([first], *partitions, ids, last, [Moving(number, self.move)])
 
 

@@ -68,7 +68,7 @@ REMARKS: Mapping[str, str] = {
     " joins with this"
     " protocol, and"
     " changes back only when it is empty; members of both protocols can share it, so processes can be replaced one by"
-    " one, in either direction",
+    " one, in either direction. Unlike in Kafka, a pattern never matches internal topics; subscribe to those by name",
     "describe_topic_partitions": "up to 2,000 partitions per answer",
     "share_group_heartbeat": "see [share groups](#share-groups); creates the queues for the topics that the client may"
     " read",
@@ -222,7 +222,7 @@ apply to share consumers too. These differences from Kafka are deliberate:
 | a request to a broker that is not the partition's leader | NOT_LEADER_OR_FOLLOWER | is served |
 | bounds | locks of 15 to 60 seconds, 2 to 10 deliveries, 200 members | locks of 100 ms to 7 days, 1 to 10,000 deliveries, 10,000 members |
 | retention | deletes records that have not been delivered | [waits for the group](queues.md#retention-and-compaction) |
-| the dead-letter topic (KIP-1191) | needs the prefix `dlq.` and `errors.deadletterqueue.group.enable` | can be any topic that the client who sets it may write to |
+| the dead-letter topic (KIP-1191) | needs the prefix `dlq.` and `errors.deadletterqueue.group.enable` | can be any topic that the user who sets it may write to, if that user may read the group's topics |
 | a dead letter | has the key and the value only with `errors.deadletterqueue.copy.record.enable`, and never the headers | is a copy of the whole record, unless that setting is `false` |
 """  # noqa: E501 - a table row cannot be wrapped
 

@@ -146,6 +146,10 @@ _LISTENERS = ("advertised.listeners", "listeners")
 """The settings that depend on how the client reaches the broker."""
 
 
+_SHARE_DEFAULTS = {f"group.{row.name}": row for row in QUEUE_SETTINGS.values() if row.broker_setting is not None}
+_UNCONFIGURED = Config()
+
+
 def _broker_configs() -> Iterator[BrokerConfig]:
     for name, kind, setting in (
         ("auto.create.topics.enable", Type.BOOLEAN, "auto_create_topics"),
@@ -169,6 +173,8 @@ def _broker_configs() -> Iterator[BrokerConfig]:
         ("delete.topic.enable", Type.BOOLEAN, "true", "topics can be deleted"),
     ):
         yield BrokerConfig(name, kind, None, fixed, meaning)
+    for name, row in _SHARE_DEFAULTS.items():
+        yield BrokerConfig(name, Type.INT, row.broker_setting, meaning=row.meaning)
     for name in _IDS:
         yield BrokerConfig(name, Type.INT, None, meaning="the id of this broker")
     for name in _LISTENERS:
@@ -292,13 +298,20 @@ def describe_group(
             kind, meaning = Type.INT, SETTINGS[GROUP_SETTINGS[name]].meaning
             chain = _broker_chain(f"group.{name}", GROUP_SETTINGS[name], config)
         else:
-            default = row.kafka_default if kafka_only else row.default
             kind, meaning = _queue_setting_type(row), row.meaning
-            chain = [_synonym(name, _text(default), ConfigSource.DEFAULT)]
+            chain = _queue_chain(row, config, kafka_only=kafka_only)
         if name in own:
             chain = [_synonym(name, _text(own[name]), ConfigSource.GROUP), *chain]
         described.append(_fields(name, kind, meaning, chain, detail, read_only=False))
     return described
+
+
+def _queue_chain(row: QueueSetting, broker: Config, *, kafka_only: bool) -> list[Fields]:
+    """As `_broker_chain`, for a setting of queues."""
+    name = row.name if row.broker_setting is None else f"group.{row.name}"
+    value, default = (_text(row.default_in(one, kafka_only=kafka_only)) for one in (broker, _UNCONFIGURED))
+    default_entry = _synonym(name, default, ConfigSource.DEFAULT)
+    return [default_entry] if value == default else [_synonym(name, value, ConfigSource.STATIC_BROKER), default_entry]
 
 
 def _queue_setting_type(row: QueueSetting) -> Type:
@@ -323,6 +336,8 @@ def _describe_broker_config(each: BrokerConfig, config: Config, node: Node, deta
         chain = [_synonym(each.name, str(node.node_id), ConfigSource.DEFAULT)]
     elif each.name in _LISTENERS:
         chain = [_synonym(each.name, _listeners(config, node), ConfigSource.STATIC_BROKER)]
+    elif each.name in _SHARE_DEFAULTS:
+        chain = _queue_chain(_SHARE_DEFAULTS[each.name], config, kafka_only=True)
     elif each.setting is None:
         chain = [_synonym(each.name, each.fixed, ConfigSource.DEFAULT)]
     else:

@@ -119,7 +119,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._request_size_max = config.kafka_request_size_max_bytes
         self._frames = Frames(self._request_size_max, intake.buffers)
         self._buffers = intake.buffers
-        self._reservation = Reservation(intake, self._process_requests, self._evict)
+        self._reservation = Reservation(intake, self._process_requests, self._evict, self._is_parked)
         self._requests: deque[Frame] = deque()
         self._in_flight: deque[_Pending] = deque()
         """Requests that are being answered, in order; `_in_flight_size` is their size in bytes."""
@@ -391,8 +391,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._process_requests()
         return True
 
+    def _is_parked(self) -> bool:
+        """Whether its requests wait for other clients, for a quota, or for its client to read."""
+        return self._is_blocked_by(_ENDED_BY_DRAIN) or self._quota_timer is not None or self._is_stuck
+
     def _evict(self, reason: str) -> None:
-        """Close the connection, since others need the memory reserved for its incomplete request."""
+        """Close the connection, since others need the memory reserved for its request."""
         self._refuse(BadFrame(reason))
 
     def _finish(self, error: BadFrame) -> None:
@@ -427,8 +431,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _cancel_blocking(self, keys: frozenset[int]) -> None:
         """Cancel the request that blocks the others if it is for one of these APIs."""
-        if self._task is not None and self._in_flight and self._in_flight[-1].frame.key in keys:
+        if self._task is not None and self._is_blocked_by(keys):
             self._task.cancel()
+
+    def _is_blocked_by(self, keys: frozenset[int]) -> bool:
+        return self._task is not None and bool(self._in_flight) and self._in_flight[-1].frame.key in keys
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
 

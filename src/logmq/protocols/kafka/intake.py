@@ -7,7 +7,8 @@ The memory is released when the request is passed to the broker, whose own queue
 large ones do not block the rest. Kafka has the same bound in queued.max.request.bytes.
 
 A client that never finishes its request could occupy the memory forever. So while others wait, a connection whose
-request has stalled or takes too long is closed.
+request has stalled or takes too long is closed. So is one whose request has arrived but only waits, such as a long
+poll.
 """
 
 from __future__ import annotations
@@ -35,11 +36,29 @@ class Reservation:
     """The memory that one connection has or waits for.
 
     `on_admitted` is called when a wait for memory ends, `on_evicted` with a reason when others need the memory.
+    `is_parked` tells whether the connection waits for something that its client can drag out.
     """
 
-    __slots__ = ("_began_at", "_complete", "_heard_at", "_intake", "_on_admitted", "_on_evicted", "_waits", "size")
+    __slots__ = (
+        "_began_at",
+        "_complete",
+        "_heard_at",
+        "_intake",
+        "_is_parked",
+        "_on_admitted",
+        "_on_evicted",
+        "_waits",
+        "size",
+    )
 
-    def __init__(self, intake: Intake, on_admitted: Callable[[], None], on_evicted: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        intake: Intake,
+        on_admitted: Callable[[], None],
+        on_evicted: Callable[[str], None],
+        is_parked: Callable[[], bool] = bool,
+    ) -> None:
+        self._is_parked = is_parked
         self._intake = intake
         self._on_admitted = on_admitted
         self._on_evicted = on_evicted
@@ -88,15 +107,18 @@ class Reservation:
 
     def is_too_slow(self, now: float) -> bool:
         """Whether its request has stalled or takes too long."""
-        silent = now - self._heard_at >= KAFKA_RECEIVE_SILENCE_MAX_S
-        return not self._complete and (silent or now - self._began_at >= KAFKA_RECEIVE_TIME_MAX_S)
+        if self._complete:
+            return self._is_parked() and now - self._heard_at >= _CHECK_INTERVAL_S
+        return now - self._heard_at >= KAFKA_RECEIVE_SILENCE_MAX_S or now - self._began_at >= KAFKA_RECEIVE_TIME_MAX_S
 
     def evict(self) -> None:
         """Revoke the reservation, as others need it."""
+        fault = "was large and kept waiting" if self._complete else "arrived too slowly"
         self._on_evicted(
-            "its request arrived too slowly while other clients waited for receive memory"
-            " (kafka_receive_queue_size_bytes)"
+            f"its request {fault} while other clients waited for receive memory (kafka_receive_queue_size_bytes)"
         )
+        if self._complete:
+            self.leave()
 
 
 class _Pool:

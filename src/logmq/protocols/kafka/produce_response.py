@@ -32,6 +32,7 @@ from logmq.storage.engine import Appended, AppendResult
 _FLEXIBLE = 9
 _HINTS_SINCE = 10
 _LEADER_TAG = 0
+_OWN_CLIENT = "logmq-python"
 _I32 = struct.Struct(">i")
 _PARTITION = struct.Struct(">ihqqq")
 _NOTHING_WRONG = _I32.pack(0) + b"\xff\xff"
@@ -98,16 +99,21 @@ def around_stored(frame: Frame, context: KafkaContext, topic: TopicData) -> tupl
     return count + name, b"".join(rest)
 
 
-def pack_stored(version: int, outcome: PartitionResult, result: Appended) -> bytes:
+def pack_stored(
+    frame: Frame, context: KafkaContext, partition: TopicPartition, outcome: PartitionResult, result: Appended
+) -> bytes:
     """The part for a partition whose records were stored.
 
-    The log start offset is always negative, which means unknown. For a plain topic it is -2 minus the position of the
-    first frame, from which LogMQ's own client works out the offsets that Kafka's protocol cannot report.
+    For a plain topic, LogMQ's own client gets -2 minus the position of the first frame in place of the log start
+    offset. From that it works out the offsets that Kafka's protocol cannot report.
     """
-    first_offset, append_time_ms, log_start_offset = result.first_offset, outcome.append_time_ms, -1
+    version, first_offset, append_time_ms = frame.version, result.first_offset, outcome.append_time_ms
     if outcome.plain_count:
         first_offset, append_time_ms = reported_offset(result, outcome.plain_count), result.timestamp_ms
+    if outcome.plain_count and frame.client_id.startswith(_OWN_CLIENT):
         log_start_offset = -2 - result.first_offset
+    else:
+        log_start_offset = _log_start_offset(context, partition)
     fixed = _PARTITION.pack(outcome.partition_index, 0, first_offset, append_time_ms, log_start_offset)
     if version < 5:
         return fixed[:-8]
@@ -116,12 +122,19 @@ def pack_stored(version: int, outcome: PartitionResult, result: Appended) -> byt
     return fixed + (_NOTHING_WRONG_FLEXIBLE if version >= _FLEXIBLE else _NOTHING_WRONG)
 
 
+def _log_start_offset(context: KafkaContext, partition: TopicPartition) -> int:
+    try:
+        return context.broker.led.bounds(partition).log_start_offset
+    except LogMQError:  # it has been deleted or handed over since the commit
+        return -1
+
+
 def _pack_partition(
     frame: Frame, context: KafkaContext, hints: LeaderHints, name: str, outcome: PartitionResult, result: AppendResult
 ) -> bytes:
     version, tags = frame.version, b"\x00"
     if isinstance(result, Appended):
-        return pack_stored(version, outcome, result)
+        return pack_stored(frame, context, TopicPartition(name, outcome.partition_index), outcome, result)
     count_error(PRODUCE, code_of(result), context)
     fixed = _PARTITION.pack(outcome.partition_index, code_of(result).value, -1, NO_APPEND_TIME, -1)
     if version < 5:

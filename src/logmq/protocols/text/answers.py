@@ -44,6 +44,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.UnknownJob: "UNKNOWN_JOB",
     errors.LockLost: "LOCK_LOST",
     errors.JobFinished: "JOB_FINISHED",
+    errors.JobFinishedElsewhere: "JOB_FINISHED",
     errors.WrongJobState: "WRONG_JOB_STATE",
     errors.MessageTooLarge: "MESSAGE_TOO_LARGE",
     errors.InvalidTimestamp: "BAD_REQUEST",

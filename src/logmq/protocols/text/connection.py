@@ -183,7 +183,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if is_idle and session.rates.produce is None and self._gatherer.take(data, self, session.access):
             self._in_flight.gathered = True
             return
-        if is_idle and (worker := self._worker) is not None and session.rates.fetch is None:
+        if is_idle and (worker := self._worker) is not None and session.rates.fetch is session.rates.produce is None:
             self._task = self._gatherer.for_jobs().take(data, self, worker.name, session.access)
             if self._task is not None:
                 self._taking = worker

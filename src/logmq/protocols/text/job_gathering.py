@@ -23,7 +23,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
-from logmq.protocols.jobs import give_back, require_work
+from logmq.protocols.jobs import give_back, is_open_for, require_work
 from logmq.protocols.text.answers import OK, code_of, error_line, job_line
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.gathering import TURNS_MAX
@@ -90,6 +90,8 @@ class JobGatherer:
         queue, partition, offset, token, line = match.groups()
         kind, request = _examine(queue, line)
         if kind is None or (access.limited and not _may_work(access, kind)):
+            return None
+        if kind.takes and not is_open_for(self._broker, access, kind.group, kind.topic):
             return None
         round = self._rounds.get(kind) or self._begin(kind)
         number = len(round.workers)

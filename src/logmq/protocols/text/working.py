@@ -15,7 +15,7 @@ from typing import Any
 from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.protocols.jobs import ack_of, give_back, require_work, returns_of, take_for
+from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, take_for
 from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_line
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
@@ -102,9 +102,9 @@ class Worker:
             bucket.spend(len(answer))
 
     async def _take(self, request: Take, wait_ms: int) -> list[Taken]:
-        worker, count = request.worker or self.name, request.count or 1
+        context, worker, count = self._context, request.worker or self.name, request.count or 1
         wanted = TakeRequest({request.topic: None}, worker, count, wait_ms, request.lock_ms)
-        return await take_for(self._context.broker, self._context.session, request.group, wanted)
+        return await take_for(context.broker, context.security, context.session, request.group, wanted)
 
     async def _wait(self, request: Take) -> list[Taken]:
         if not self._may_wait:
@@ -133,7 +133,8 @@ async def change_job(context: TextContext, request: Done | Retry | Reject | Exte
     """`OK`, once the change is durable."""
     queues, group, topic = context.broker.queues, request.group, request.topic
     if isinstance(request, Cancel):
-        await queues.cancel(group, topic, [JobId.parse(request.job)])
+        async with opening(context.broker, context.security, context.session, group, topic):
+            await queues.cancel(group, topic, [JobId.parse(request.job)])
         return OK
     receipt = Receipt.parse(request.receipt)
     match request:

@@ -8,8 +8,8 @@ import pytest
 from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.dead_letters import dead_letter_topic
-from logmq.broker.queues.jobs import Ack, JobState, Outcome
+from logmq.broker.queues.jobs import Ack, JobId, JobState, Outcome
+from logmq.broker.queues.letter_topics import dead_letter_topic
 from logmq.errors import InvalidSetting
 from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
@@ -192,3 +192,73 @@ async def test_no_job_is_handed_out_while_too_many_wait_to_become_dead_letters(
     waiting = asyncio.ensure_future(rig.values(wait_ms=9000))
     await rig.create("graves")
     assert await waiting == [b"c"]
+
+
+@on_one_broker
+async def test_a_worker_of_a_shared_dead_letter_topic_gets_every_letter(rig: Rig) -> None:
+    """Two groups fail the same job, whose deduplication id both letters have."""
+    await rig.create()
+    await rig.create("graves")
+    await rig.send(b"a", dedup_id="x")
+    for group in ("one", "two"):
+        await rig.configure(group, errors_deadletterqueue_topic_name="graves")
+        await rig.ack(*await rig.take(group=group), outcome=Outcome.REJECT)
+    assert await rig.values(topic="graves") == [b"a", b"a"]
+
+
+_NAMESAKES = (("eu.billing", "orders"), ("billing", "orders.eu"))
+
+
+async def _reject(rig: Rig, group: str, topic: str) -> str:
+    """Let a new job fail, and return the name of its dead-letter topic."""
+    await rig.send(topic.encode(), topic=topic)
+    (job,) = await rig.take(group=group, topic=topic)
+    await rig.broker.queues.acknowledge(group, "w", [Ack(topic, 0, [job.id.offset], Outcome.REJECT, job.token)])
+    return (await rig.report(group)).dead_letter_topic
+
+
+@on_both_engines
+async def test_two_queues_never_share_an_automatic_topic(rig: Rig) -> None:
+    """Not even after the first one was deleted. Each topic is deleted with the topic that its letters came from."""
+    for _, topic in _NAMESAKES:
+        await rig.create(topic)
+    first = await _reject(rig, *_NAMESAKES[0])
+    await rig.broker.queues.delete("eu.billing")
+    second = await _reject(rig, *_NAMESAKES[1])
+    await rig.restart()
+    assert (first, await _reject(rig, *_NAMESAKES[1])) == ("dlq.orders.eu.billing", second)
+    assert [one.value for name in (first, second) for one in await rig.read(name)] == [b"orders"] + [b"orders.eu"] * 2
+    for (_, topic), left in zip(_NAMESAKES, ([second], []), strict=True):
+        await rig.broker.drop_topic(topic)
+        assert [name for name in rig.broker.topics.names() if name.startswith("dlq.")] == left
+
+
+@on_one_broker
+async def test_queues_that_shared_a_topic_keep_their_letters(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Earlier releases let that happen. The shared topic also outlives the topic of its first letter."""
+    with monkeypatch.context() as patch:
+        patch.setattr("logmq.broker.queues.letter_topics._namesakes", lambda *_: ())
+        for group, topic in _NAMESAKES:
+            await rig.create(topic)
+            assert await _reject(rig, group, topic) == "dlq.orders.eu.billing"
+    await rig.restart()
+    assert len({await _reject(rig, *queue) for queue in _NAMESAKES}) == 2
+    await rig.broker.drop_topic("orders")
+    await rig.broker.trim(TopicPartition("orders.eu", 0), 2)
+    assert await rig.broker.queues.retry("billing", "orders.eu", None) == 2
+    assert [await rig.values(group="billing", topic="orders.eu") for _ in range(2)] == [[b"orders.eu"]] * 2
+
+
+@on_both_engines
+async def test_a_repeated_request_to_retry_or_cancel_gets_the_first_result(rig: Rig) -> None:
+    """Also from the next coordinator. It does not touch the jobs that have died since."""
+    await rig.create()
+    await rig.send(b"a", b"b")
+    await rig.ack(*await rig.take(2), outcome=Outcome.REJECT)
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, request_id="r") == 2
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)], request_id="c") == 1
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await rig.restart(crash=True)
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, request_id="r") == 2
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)], request_id="c") == 1
+    assert await rig.counts() == (0, 0, 0, 1)

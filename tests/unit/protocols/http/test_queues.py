@@ -242,6 +242,7 @@ async def test_operators_retry_and_cancel_jobs(http: HttpStage, caplog: pytest.L
     assert values(await take(http, count=9)) == ["a", "c"]
     assert await tell(http, "jobs/cancel", ids=["0-0"]) == (409, "WRONG_JOB_STATE")
     assert [(one.getMessage(), vars(one)["target"]) for one in caplog.records if one.name == "logmq.audit"] == [
+        ("queue.create", "mailers/emails"),
         ("jobs.cancel", "mailers/emails 0-1,0-3"),
         ("jobs.retry", "mailers/emails all dead"),
     ]

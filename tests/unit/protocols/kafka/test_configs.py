@@ -222,6 +222,18 @@ async def test_a_group_refuses_what_it_does_not_have(
     assert await change(client, *changes, name="billing", kind=GROUP) is code
 
 
+async def test_the_broker_has_defaults_for_share_groups(tmp_path: Path) -> None:
+    """They have Kafka's names, and apply to every group that has no value of its own."""
+    names = "share.delivery.count.limit", "share.record.lock.duration.ms"
+    async with admin_session(tmp_path, Config(data_dir=tmp_path, share_record_lock_duration_ms=2000)) as client:
+        of_broker = await describe(client, BROKER, "0", tuple([f"group.{name}" for name in names]))
+        of_group = await describe(client, GROUP, "g", names)
+        for found in (of_broker, of_group):
+            assert {(one.value, one.config_source) for one in found.configs} == {("5", 5), ("2000", 4)}
+        assert await change(client, (names[1], SET, "9000"), name="own", kind=GROUP) is ErrorCode.none
+        assert [client.broker.queues.settings_of(group).lock_ms for group in ("g", "own")] == [2000, 9000]
+
+
 async def test_resetting_a_setting_of_the_broker_is_no_error(client: AdminSession) -> None:
     """kafka-reassign-partitions --verify takes limits away that it may have set."""
     throttle = ("leader.replication.throttled.rate", DELETE, None)

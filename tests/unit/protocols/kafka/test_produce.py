@@ -486,3 +486,15 @@ async def test_records_that_are_too_old_on_arrival_are_reported(
     assert [await put(7 * DAY), await put(8 * DAY), await put(8 * DAY)] == [0, 1, 0]
     staged.clock.ms += HOUR
     assert await put(8 * DAY) == 1
+
+
+@pytest.mark.parametrize("format", Format)
+async def test_the_response_has_the_log_start_offset(staged: Stage, format: Format) -> None:
+    """Also for requests that repeat the last one."""
+    await staged.broker.topics.create("t", format=format)
+    client, partition = staged.session(), TopicPartition("t", 0)
+    for _ in range(4):
+        start = await staged.broker.trim(partition, staged.broker.records.bounds(partition).high_watermark)
+        response = await client.ask("produce", 7, **produce_fields("t", batch(b"a")))
+        assert response.responses[0].partition_responses[0].log_start_offset == start
+    assert start > 0

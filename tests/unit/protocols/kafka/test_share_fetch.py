@@ -342,4 +342,4 @@ async def test_changes_of_offsets_are_audited(alice: AdminSession, caplog: pytes
     for _ in range(2):
         await alice.ask("delete_share_group_offsets", group_id="g", topics=[{"topic_name": "t"}])
     audited = [(one.message, one.target) for one in caplog.records if one.name == "logmq.audit"]
-    assert audited == [("offsets.set", "g"), ("queue.delete", "g")]
+    assert audited == [("queue.create", "g/t"), ("offsets.set", "g"), ("queue.delete", "g")]

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import InvalidRule
-from logmq.limits import HTTP_RULES_MAX
+from logmq.limits import HTTP_ITEMS_MAX, HTTP_RULES_MAX
 from logmq.protocols.http.calls.auditing import audit_rules
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
@@ -86,7 +86,7 @@ async def list_rules(request: Request) -> Response:
 
 async def add_rules(request: Request) -> Response:
     """Add access rules. Existing rules are kept. Durability: they survive a power cut once this returns."""
-    body = await json_of(request, _NEW_RULES)
+    body = await json_of(request, _NEW_RULES, 10 * HTTP_ITEMS_MAX)
     rules = [_rule_of(fields, f"rules[{number}]") async for number, fields in in_turns(enumerate(body.rules))]
     await audit_rules(request, "add", await context_of(request).security.rules.add(rules))
     return _answer(request, rules, 201)

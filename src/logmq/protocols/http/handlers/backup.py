@@ -21,10 +21,13 @@ from starlette.responses import Response, StreamingResponse
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import MIB
 from logmq.model import Octets
+from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.connection.output import WAIT_LONGER
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import NotFound, problem_of
 from logmq.protocols.http.requests.bodies import Query, answer_json, query_of
+from logmq.security.access import Operation, ResourceType
+from logmq.security.session import Session
 
 OBJECTS = "application/octet-stream"
 _UPLOAD_MAX_S = 3600.0
@@ -53,17 +56,21 @@ async def copy_broker(request: Request) -> Response:
     if wait_longer := request.scope.get("extensions", {}).get(WAIT_LONGER):
         wait_longer(_UPLOAD_MAX_S)
     objects = context.broker.store.backup_objects(query_of(request, CopyQuery).generation)
-    return StreamingResponse(_framed(context, objects), headers={"cache-control": "no-store"}, media_type=OBJECTS)
+    pieces = _framed(context, session_of(request), objects)
+    return StreamingResponse(pieces, headers={"cache-control": "no-store"}, media_type=OBJECTS)
 
 
 async def _framed(
-    context: HttpContext, objects: AsyncGenerator[tuple[str, Sequence[Octets]], None]
+    context: HttpContext, session: Session, objects: AsyncGenerator[tuple[str, Sequence[Octets]], None]
 ) -> AsyncIterator[bytes]:
+    """The objects, for as long as the client has the right to them."""
+    access = session.access  # the session is only watched for as long as something refers to it
     try:
         async with aclosing(objects):
             async for name, parts in objects:
                 if context.stopping.is_set():
                     raise Unavailable("the broker is stopping")
+                access.require(Operation.ALTER, ResourceType.CLUSTER)
                 data = b"".join(parts)
                 yield b"%b %d\n" % (name.encode(), len(data))
                 for start in range(0, len(data), MIB):

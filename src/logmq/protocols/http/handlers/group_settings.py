@@ -12,7 +12,7 @@ from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.groups.settings import GROUP_SETTINGS, kind_of
 from logmq.config import SETTINGS
 from logmq.config.groups import QUEUE_SETTINGS
-from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.requests.bodies import answer_json, json_of
@@ -54,9 +54,9 @@ async def alter_settings(request: Request) -> Response:
     """Change settings of a group, all or none. They apply at once, also to jobs that are already waiting."""
     body, context, group = await json_of(request, _CHANGE), context_of(request), request.path_params["group"]
     changes = {name: None if value is None else setting_text(value) for name, value in body.settings.items()}
-    require_settings(access_of(request), group, changes)
+    named_by = require_settings(context.broker, session_of(request), group, changes)
     await _refresh(context)
-    await context.broker.groups.settings.alter(group, changes)
+    await context.broker.groups.settings.alter(group, changes, named_by)
     return answer_json(_answer(context, group))
 
 
@@ -71,7 +71,7 @@ def _answer(context: HttpContext, group: str) -> GroupSettingsAnswer:
     own, registry = context.broker.groups.settings.own(group), context.broker.queue_registry
     has_kafka_defaults = bool(registry.of_group(group)) and registry.is_kafka_only(group)
     rows: list[tuple[str, Any, str]] = [
-        (row.name, row.kafka_default if has_kafka_defaults else row.default, row.meaning.replace("`", ""))
+        (row.name, row.default_in(context.config, kafka_only=has_kafka_defaults), row.meaning.replace("`", ""))
         for row in QUEUE_SETTINGS.values()
     ]
     rows += [(name, getattr(context.config, field), SETTINGS[field].meaning) for name, field in GROUP_SETTINGS.items()]

@@ -26,13 +26,14 @@ from logmq.config import show_address
 from logmq.errors import GroupHasMembers, OffsetsLost, UnknownGroup
 from logmq.limits import HTTP_GROUP_OFFSETS_MAX, HTTP_PAGE_GROUPS_MAX, QUEUE_READ_AHEAD_COUNT
 from logmq.model import TopicPartition
-from logmq.protocols.http.access.sessions import access_of, operations_of
+from logmq.protocols.http.access.sessions import access_of, operations_of, session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.queues import delete_idle_queue
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.offsets import OffsetUnit, offset_unit, resolve_offset
 from logmq.protocols.http.records.open_transactions import OpenTransactionAnswer, transactions_for
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.jobs import opening
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
 
@@ -366,7 +367,11 @@ async def list_offsets(request: Request) -> Response:
 
 async def set_offsets(request: Request) -> Response:
     """Set the offsets from which a group continues; creates the group if needed. Durability: like produced records."""
-    body, context, name = await json_of(request, _NEW_OFFSETS), context_of(request), request.path_params["group"]
+    body, context, name = (
+        await json_of(request, _NEW_OFFSETS),
+        context_of(request),
+        request.path_params["group"],
+    )
     offsets: dict[TopicPartition, int] = {}
     async for index, each in in_turns(enumerate(body.offsets), _TURN_OFFSET_COUNT):
         partition = TopicPartition(each.topic, each.partition)
@@ -377,7 +382,7 @@ async def set_offsets(request: Request) -> Response:
         context.broker.topics.check_partition(partition)
         offsets[partition] = each.offset
     if context.broker.queue_registry.of_group(name):
-        await _seek(context, name, offsets)
+        await _seek(request, name, offsets)
         committed = await _queue_starts(context, name)
     else:
         await context.broker.commit_offsets(name, offsets)
@@ -404,18 +409,20 @@ async def reset_offsets(request: Request) -> Response:
         for each, target in targets.items()
     ]
     if not body.dry_run:
-        await (_seek(context, name, targets) if is_share else context.broker.commit_offsets(name, targets))
+        await (_seek(request, name, targets) if is_share else context.broker.commit_offsets(name, targets))
     return answer_json(ResetAnswer(moves))
 
 
-async def _seek(context: HttpContext, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+async def _seek(request: Request, name: str, offsets: Mapping[TopicPartition, int]) -> None:
     """Move the queues of a share group, one after the other. Raises: GroupHasMembers, and as `Queues.seek`."""
+    context = context_of(request)
     _check_idle((await context.broker.group_admin.report(name)).overview)
     by_index: dict[str, dict[int, int]] = {}
     for partition, offset in offsets.items():
         by_index.setdefault(partition.topic, {})[partition.index] = offset
     for topic, of_topic in by_index.items():
-        await context.broker.queues.seek(name, topic, of_topic)
+        async with opening(context.broker, context.security, session_of(request), name, topic):
+            await context.broker.queues.seek(name, topic, of_topic)
 
 
 async def _queue_starts(context: HttpContext, name: str) -> Offsets:

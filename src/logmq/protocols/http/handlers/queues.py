@@ -11,17 +11,19 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.queues.jobs import JobId, JobReport, JobState, QueueReport
+from logmq.broker.queues.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, QueueReport
 from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
 from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
-from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.jobs import opened, opening
 
 _AUDITED_IDS_MAX = 10
+_KEY_SIZE_MAX = 100
 
 
 class QueuesQuery(Query, frozen=True):
@@ -203,7 +205,10 @@ async def describe_queue(request: Request) -> Response:
 
 async def open_queue(request: Request) -> Response:
     """Create a queue ahead of its first worker, unless it exists. From then on, retention keeps its jobs."""
-    await context_of(request).broker.queues.open(*queue_of(request))
+    context, (group, topic) = context_of(request), queue_of(request)
+    await context.broker.queues.open(group, topic)
+    await context.broker.groups.refresh_queues()
+    await opened(context.broker, context.security, session_of(request), group, topic, is_new=False)  # the route audits
     return await describe_queue(request)
 
 
@@ -279,14 +284,24 @@ async def retry_jobs(request: Request) -> Response:
     """Make delayed or dead jobs ready now, for this group only. A dead job starts again with its first attempt."""
     ids, states = _chosen(request, await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
-    return answer_json(JobCount(await (queues.retry(*queue, ids) if ids else queues.retry(*queue, None, states))))
+    return answer_json(JobCount(await queues.retry(*queue, ids or None, states or NOT_READY, _request_id(request))))
 
 
 async def cancel_jobs(request: Request) -> Response:
     """Drop jobs that are not running, for this group only. Their messages and dead letters stay in their topics."""
     ids, states = _chosen(request, await json_of(request, _JOBS_TO_CANCEL))
-    queues, queue = context_of(request).broker.queues, queue_of(request)
-    return answer_json(JobCount(await (queues.cancel(*queue, ids) if ids else queues.cancel(*queue, None, states))))
+    context, queue = context_of(request), queue_of(request)
+    async with opening(context.broker, context.security, session_of(request), *queue):
+        count = await context.broker.queues.cancel(*queue, ids or None, states or NOT_RUNNING, _request_id(request))
+    return answer_json(JobCount(count))
+
+
+def _request_id(request: Request) -> str:
+    """The key by which a repeated request is recognized, among those of its user. Raises: InvalidInput."""
+    key = request.headers.get("idempotency-key", "")
+    if len(key) > _KEY_SIZE_MAX:
+        raise InvalidInput(f"an Idempotency-Key can have at most {_KEY_SIZE_MAX} characters")
+    return key and f"{session_of(request).principal} {key}"
 
 
 def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[JobState]]:

@@ -19,7 +19,7 @@ from logmq.protocols.http.handlers.groups import NewOffset
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.new_records import NewRecord, contents_of
 from logmq.protocols.http.records.producing import RecordWriter, check_record_count, places_of
-from logmq.protocols.http.requests.bodies import answer_json, json_of
+from logmq.protocols.http.requests.bodies import answer_json, body_of, check_object_count, decoded, utf8_of
 from logmq.protocols.ingest import EncodedRecords
 from logmq.records.json_input import seconds_warning
 from logmq.security.access import Operation, ResourceType
@@ -64,7 +64,8 @@ class TransactionAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 async def run_transaction(request: Request) -> Response:
     """Store records and offsets, all or nothing. Durability: the same as for produced records."""
-    body, context = await json_of(request, _NEW_TRANSACTION), context_of(request)
+    check_object_count(data := utf8_of(await body_of(request)))
+    body, context = decoded(data, _NEW_TRANSACTION), context_of(request)
     if not body.records and not body.offsets:
         raise InvalidInput("there is nothing to store; send at least one record", "records")
     check_record_count(len(body.records))

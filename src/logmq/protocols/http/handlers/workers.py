@@ -112,7 +112,7 @@ async def take_jobs(request: Request) -> Response:
 
     async def take(wait_ms: int) -> None:
         wanted = TakeRequest({topic: None}, worker, count, wait_ms, query.lock_ms, query.bytes_max)
-        taken.extend(await take_for(context.broker, session, group, wanted))
+        taken.extend(await take_for(context.broker, context.security, session, group, wanted))
 
     try:
         await take(0)

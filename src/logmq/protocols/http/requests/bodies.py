@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
@@ -14,6 +15,7 @@ from starlette.responses import Response, StreamingResponse
 from logmq.limits import (
     HTTP_BODY_SILENCE_MAX_S,
     HTTP_BODY_TIME_MAX_S,
+    HTTP_ITEMS_MAX,
     HTTP_OBJECTS_MAX,
     HTTP_SMALL_BODY_SIZE,
     LOGIN_REQUEST_SIZE_MAX,
@@ -30,6 +32,7 @@ T = TypeVar("T")
 JSON = "application/json"
 EVENTS = "text/event-stream"
 _HELD = "logmq.body"
+_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -145,9 +148,12 @@ def media_type_of(request: Request) -> str:
     return request.headers.get("content-type", "").partition(";")[0].strip().lower()
 
 
-async def json_of(request: Request, decoder: msgspec.json.Decoder[T]) -> T:
-    """The decoded body. Raises: InvalidInput, and as `body_of`."""
-    return decoded(utf8_of(await body_of(request)), decoder)
+async def json_of(request: Request, decoder: msgspec.json.Decoder[T], item_count_max: int = HTTP_ITEMS_MAX) -> T:
+    """The decoded body, unless it has too many values to decode quickly. Raises: InvalidInput, and as `body_of`."""
+    data = utf8_of(await body_of(request))
+    if data.count(b",") >= item_count_max and _STRING.sub(b"", data, HTTP_ITEMS_MAX).count(b",") >= item_count_max:
+        raise InvalidInput(f"the body has more than {item_count_max} values; send less at a time")
+    return decoded(data, decoder)
 
 
 def utf8_of(body: bytes) -> bytes:

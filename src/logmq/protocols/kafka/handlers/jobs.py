@@ -111,7 +111,7 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
         context.job_workers.add(request.worker)
     if bucket is not None:  # at most the quota of one second
         request = replace(request, size_max=min(request.size_max, max(1, int(bucket.rate))))
-    taken = await take_for(context.broker, context.session, group, request)
+    taken = await take_for(context.broker, context.security, context.session, group, request)
     if bucket is not None:
         bucket.spend(sum([len(one.data) for one in taken]))
     return taken

@@ -99,7 +99,8 @@ class _SamePartition:
     def _finish(self, frame: Frame, outcome: PartitionResult, results: list[AppendResult]) -> bytes | None:
         (result,) = results
         if isinstance(result, Appended):
-            return respond(frame, self._before + pack_stored(frame.version, outcome, result) + self._after)
+            stored = pack_stored(frame, self._context, self._partition, outcome, result)
+            return respond(frame, self._before + stored + self._after)
         return finish(frame, self._context, [(self._topic, [outcome])], True, results)
 
 

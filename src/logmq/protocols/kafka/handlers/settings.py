@@ -11,6 +11,7 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.topics import DEFAULT
+from logmq.config.groups import NAMED_BY
 from logmq.config.ignored_settings import check_names, parse_overrides
 from logmq.errors import InternalTopic, LogMQError, shown
 from logmq.limits import ADMIN_ITEMS_MAX
@@ -202,11 +203,12 @@ async def _alter_topic(resource: R, validate_only: bool, context: KafkaContext, 
 
 async def _alter_group(resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]) -> None:
     settings = context.broker.groups.settings
-    changes = alteration.of_group(resource, settings.own(resource.resource_name))
-    require_settings(context.access, resource.resource_name, changes)
+    own = {name: value for name, value in settings.own(resource.resource_name).items() if name != NAMED_BY}
+    changes = alteration.of_group(resource, own)
+    named_by = require_settings(context.broker, context.session, resource.resource_name, changes)
     settings.check(resource.resource_name, changes)
     if not validate_only and changes:
-        await settings.alter(resource.resource_name, changes)
+        await settings.alter(resource.resource_name, changes, named_by)
 
 
 def _authorize_alter(resource: requests.AlteredResource, context: KafkaContext) -> None:

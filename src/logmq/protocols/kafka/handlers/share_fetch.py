@@ -256,7 +256,7 @@ class _Exchange:
         size_max = min(request.size_max, JOBS_TAKEN_SIZE, JOBS_TAKEN_SIZE if bucket is None else int(bucket.rate))
         count_max, wait_ms = min(request.count_max, JOBS_TAKEN_MAX), min(max(0, request.wait_ms), JOB_LOCK_MAX_MS)
         take = TakeRequest(wanted, session.member, count_max, wait_ms, size_max=max(1, size_max), is_kafka=True)
-        taken = await take_for(context.broker, context.session, session.group, take)
+        taken = await take_for(context.broker, context.security, context.session, session.group, take)
         if taken and not session.is_open:  # closed on another connection
             await give_back(context.broker, session.group, returns_of(taken))
             return []

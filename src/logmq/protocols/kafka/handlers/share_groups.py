@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.queues.jobs import check_worker
 from logmq.errors import LogMQError
 from logmq.limits import GROUP_NAME_SIZE_MAX
+from logmq.protocols.jobs import opened
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import finish, read
 from logmq.protocols.kafka.errors import ApiError, group_code, refusal_code
@@ -65,8 +67,12 @@ async def _heartbeat(request: requests.ShareGroupHeartbeat, client_id: str, cont
     topics, host = None if subscribed is None else frozenset(subscribed), f"/{context.session.address}"
     beat = ShareHeartbeat(request.member_id, request.member_epoch, request.rack_id, client_id, host, topics)
     groups = context.broker.groups.of(name).groups_of(ShareGroups)
-    # A queue holds retention back, so only a client that may read a topic creates one for it.
-    result = await groups.heartbeat(name, beat, lambda topic: _may_read(topic, context))
+    created: list[str] = []
+    try:
+        result = await groups.heartbeat(name, beat, partial(_may_create_queue, context, created))
+    finally:
+        for new in created:
+            await opened(context.broker, context.security, context.session, name, new, is_new=True)
     if result.refusal is not None:
         raise ApiError(refusal_code(result.refusal), result.reason)
     return {
@@ -78,8 +84,11 @@ async def _heartbeat(request: requests.ShareGroupHeartbeat, client_id: str, cont
     }
 
 
-def _may_read(topic: str, context: KafkaContext) -> bool:
-    return context.access.may(Operation.READ, ResourceType.TOPIC, topic)
+def _may_create_queue(context: KafkaContext, created: list[str], topic: str) -> bool:
+    """A queue holds retention back, so only a client that may read a topic creates one for it."""
+    if may_read := context.access.may(Operation.READ, ResourceType.TOPIC, topic):
+        created.append(topic)
+    return may_read
 
 
 def _validate(request: requests.ShareGroupHeartbeat) -> None:

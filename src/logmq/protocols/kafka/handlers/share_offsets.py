@@ -17,6 +17,7 @@ from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.queues.jobs import PartitionProgress
 from logmq.errors import GroupHasMembers, LogMQError, OffsetOutOfRange, UnknownQueue
 from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.protocols.jobs import opening
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.handlers.share_groups import find_share_group, group_failure
 from logmq.protocols.kafka.items import SUCCESS
@@ -133,7 +134,8 @@ async def _alter_topic(group: str, wanted: requests.AlteredShareTopic, context: 
     outcome = SUCCESS
     try:
         if offsets:
-            await context.broker.queues.seek(group, wanted.topic_name, offsets, is_kafka=True)
+            async with opening(context.broker, context.security, context.session, group, wanted.topic_name):
+                await context.broker.queues.seek(group, wanted.topic_name, offsets, is_kafka=True)
     except GroupHasMembers:
         raise
     except LogMQError as error:

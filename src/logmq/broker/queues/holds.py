@@ -1,0 +1,114 @@
+"""Keeps retention and compaction from deleting unfinished jobs.
+
+The leader of a partition asks the coordinators how far each queue has come, and notes that in the registry, where the
+storage engine looks it up. A queue that only readers of its topic have used holds records back for a limited time.
+Otherwise the right to read a topic would be enough to keep it from ever being erased.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import TypeAlias
+
+from logmq.broker.queues.job_list import NEVER
+from logmq.broker.queues.queue import Queue, QueueContext
+from logmq.config import Config
+from logmq.config.quantities import DAY, show_duration
+from logmq.errors import LogMQError, UnknownTopic
+from logmq.model import TopicMetadata
+from logmq.storage.engine import LogStore
+from logmq.turns import in_turns
+
+Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
+"""The first offset that each queue needs, by topic, group and partition."""
+
+
+def age_max_ms(topic: TopicMetadata, config: Config) -> int | None:
+    """How old a message can get in a queue whose hold is limited; None if the message may stay for ever."""
+    settings = topic.settings
+    if config.queue_hold_max_ms is None or not (settings.has_retention or settings.is_compacted):
+        return None
+    return config.queue_hold_max_ms + ((settings.retention_ms or 0) if settings.may_delete else 0)
+
+
+def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]:
+    """What an operator should know about a queue's hold. Its oldest ready job has been waiting since `oldest_ms`."""
+    settings, now_ms, problems = topic.settings, queue.context.clock.now_ms(), []
+    if not queue.settings.holds_retention:
+        return []
+    advice = "start workers or delete the group"
+    if settings.may_delete and settings.retention_ms is not None and oldest_ms < now_ms - settings.retention_ms:
+        problems.append(f"jobs have been ready for longer than retention.ms, so the topic grows; {advice}")
+    elif settings.is_compacted and oldest_ms < now_ms - (lag_ms := min(settings.max_compaction_lag_ms, DAY)):
+        problems.append(f"jobs have been ready for over {show_duration(lag_ms)}, which holds compaction back; {advice}")
+    elif settings.may_delete and settings.retention_bytes is not None and oldest_ms < now_ms - DAY:
+        problems.append(f"jobs have been ready for over a day, so the topic may exceed retention.bytes; {advice}")
+    broker = queue.context.broker
+    age_ms = (
+        age_max_ms(topic, broker.config) if broker.queue_registry.is_limited(queue.state.group, topic.name) else None
+    )
+    if age_ms is not None and any(
+        jobs.delayed.count and jobs.delayed.highest_value() > now_ms + age_ms
+        for jobs in queue.state.partitions.values()
+    ):
+        problems.append(
+            f"jobs are due in more than {show_duration(age_ms)}, when their messages may be deleted"
+            " (queue_hold_max_ms); to keep them, open the queue once as a user who may write to the topic"
+        )
+    return problems
+
+
+class Holds:
+    """The holds on the partitions that this broker leads. Belongs to the event loop's thread."""
+
+    def __init__(self, context: QueueContext, store: LogStore, ask: Callable[[list[str]], Awaitable[Starts]]) -> None:
+        """`ask` returns the starts of the queues of some topics, from all coordinators that answer."""
+        self._context = context
+        self._broker = context.broker
+        self._registry = context.broker.queue_registry
+        self._store = store
+        self._ask = ask
+        self._limits_due_s = 0.0
+
+    async def update(self) -> None:
+        """Note how far the queues have come. For a queue that does not answer, the last offsets stay in force."""
+        topics = [topic for name in self._registry.topics() if (topic := self._deletable(name)) is not None]
+        if not topics:
+            return
+        entries = {topic.name: dict(self._registry.of_topic(topic.name)) for topic in topics}
+        starts = await self._ask(list(entries))
+        async for topic in in_turns(topics):
+            for group, entry in entries[topic.name].items():
+                offsets = starts.get(topic.name, {}).get(group)
+                if not self._context.settings_of(group).holds_retention:
+                    offsets = dict.fromkeys(range(topic.partition_count), NEVER)
+                if offsets is not None and self._registry.of_group(group).get(topic.name) is entry:
+                    self._registry.set_start(group, topic.name, offsets)
+        if (now_s := self._context.clock.monotonic()) >= self._limits_due_s:
+            self._limits_due_s = now_s + self._broker.config.retention_check_interval_ms / 1000
+            async for topic in in_turns(topics):
+                if any(entry.is_limited for entry in entries[topic.name].values()):
+                    self._registry.set_limits(topic, await self._limits_of(topic))
+
+    def _deletable(self, name: str) -> TopicMetadata | None:
+        """The topic, if this broker may delete any of its records."""
+        try:
+            topic = self._broker.topics.get(name)
+        except UnknownTopic:
+            return None
+        deletes = topic.settings.has_retention or topic.settings.is_compacted
+        return topic if deletes and any(map(self._store.leads, topic.partitions())) else None
+
+    async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
+        """For each partition, the first offset that is young enough for a limited hold."""
+        age_ms, limits = age_max_ms(topic, self._broker.config), {}
+        if age_ms is None:
+            return {}
+        oldest_ms = max(0, self._context.clock.now_ms() - age_ms)
+        async for partition in in_turns(filter(self._store.leads, topic.partitions())):
+            with suppress(LogMQError):
+                end = self._store.bounds(partition).high_watermark
+                offset, _ = await self._broker.find_timestamp(partition, oldest_ms)
+                limits[partition.index] = end if offset < 0 else offset
+        return limits

@@ -1,0 +1,142 @@
+"""The dead-letter topics that the broker creates: their names, their settings, and whose letters they have.
+
+Topic `orders` with group `eu.billing`, and topic `orders.eu` with group `billing`, have the same usual name. The queue
+that finds it taken gets a unique name instead. The headers of the first letter tell which queue a topic belongs to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+from logmq.broker.consuming.reading import find_records
+from logmq.broker.queues.holds import age_max_ms
+from logmq.broker.queues.letter_lookup import HEADER_PREFIX, header
+from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
+from logmq.limits import GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
+from logmq.model import TopicMetadata
+from logmq.records import batches
+from logmq.records.records import encode_headers
+
+if TYPE_CHECKING:
+    from logmq.broker.broker import BrokerCore
+
+_log = logging.getLogger(__name__)
+
+_HEADROOM_SIZE = 16 * KIB
+"""By how much a dead letter may be larger than its message."""
+_STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
+"""What is left of a name beside a hash."""
+
+
+def dead_letter_topic(group: str, topic: str, setting: str, *, is_unique: bool = False) -> str | None:
+    """The name of a queue's dead-letter topic, for this value of its group's setting."""
+    if setting != AUTOMATIC:
+        return setting or None
+    if is_unique:  # with a single dot, it cannot be the usual name of any queue
+        return _with_hash("dlq." + f"{topic}-{group}".replace(".", "_"), f"{topic} {group}")
+    name = f"dlq.{topic}.{group}"
+    return name if _legal(name) == name and len(name) <= TOPIC_NAME_SIZE_MAX else _with_hash(name, name)
+
+
+def _legal(name: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._-]", "_", name)
+
+
+def _with_hash(stem: str, identity: str) -> str:
+    return f"{_legal(stem)[:_STEM_SIZE_MAX]}-{sha256(identity.encode()).hexdigest()[:8]}"
+
+
+def settings_for(broker: BrokerCore, group: str, source: TopicMetadata) -> dict[str, str]:
+    """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
+    age_ms = age_max_ms(source, broker.config) if broker.queue_registry.is_limited(group, source.name) else None
+    return {
+        "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)),
+        "cleanup.policy": "delete",
+        "retention.ms": "none" if age_ms is None else str(age_ms),
+        "retention.bytes": "none",
+    }
+
+
+async def is_name_taken(broker: BrokerCore, group: str, topic: str) -> bool:
+    """Whether the usual name of a queue's dead-letter topic belongs to another queue. Raises: Unavailable."""
+    if not (namesakes := set(_namesakes(group, topic))):
+        return False
+    with suppress(UnknownTopic):
+        letters = await broker.topics.find(str(dead_letter_topic(group, topic, AUTOMATIC)))
+        if (owner := await _owner_of(broker, letters)) is not None:
+            return owner in namesakes
+    entries = [broker.queue_registry.of_group(other_group).get(other_topic) for other_group, other_topic in namesakes]
+    return any(entry is not None and not entry.has_unique_name for entry in entries)
+
+
+def _namesakes(group: str, topic: str) -> Iterator[tuple[str, str]]:
+    """The groups and topics of the other queues that would have the same usual name."""
+    joined = f"{topic}.{group}"
+    for dot in re.finditer(r"\.", joined):
+        if dot.start() != len(topic):
+            yield joined[dot.end() :], joined[: dot.start()]
+
+
+async def _owner_of(broker: BrokerCore, letters: TopicMetadata) -> tuple[str, str] | None:
+    """The group and the topic that the first letter names; None if there is none that can be read."""
+    partition = letters.partitions()[0]
+    await broker.refresh_bounds([partition])
+    with suppress(Damaged, UnreadableBatch):
+        page = await find_records(broker, partition, broker.records.bounds(partition).log_start_offset, 1, KIB)
+        facts = dict(page.records[0].headers if page.records else ())
+        if (group := facts.get(HEADER_PREFIX + "group")) and (topic := facts.get(HEADER_PREFIX + "topic")):
+            return group.decode(errors="replace"), topic.decode(errors="replace")
+    return None
+
+
+async def automatic_topics_of(broker: BrokerCore, topic: str) -> list[str]:
+    """The automatic topics that have letters of this topic and nothing else, also of queues that were deleted.
+
+    Raises: Unavailable.
+    """
+    stems = f"dlq.{topic}."[:_STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:_STEM_SIZE_MAX]
+    found = []
+    for name in [name for name in broker.topics.names() if name.startswith(stems)]:
+        with suppress(UnknownTopic):
+            letters = broker.topics.get(name)
+            group, source = await _owner_of(broker, letters) or ("", "")
+            names = [dead_letter_topic(group, topic, AUTOMATIC, is_unique=is_unique) for is_unique in (False, True)]
+            if source != topic or name not in names:
+                continue
+            if not _is_named_by_a_group(broker, name) and await _has_only_letters_of(broker, letters, topic):
+                found.append(name)
+            else:
+                _log.warning(
+                    "kept the dead letters of a deleted topic, as their topic is shared", extra={"topic": name}
+                )
+    return found
+
+
+def _is_named_by_a_group(broker: BrokerCore, name: str) -> bool:
+    settings = broker.groups.settings
+    return any(settings.own(group).get(DEAD_LETTER_TOPIC) == name for group in settings.names())
+
+
+async def _has_only_letters_of(broker: BrokerCore, letters: TopicMetadata, topic: str) -> bool:
+    """The broker does not compress letters, so counting a header is enough, and much faster than decoding them."""
+    mark = encode_headers([header("topic", topic)])[1:]  # without the number of headers
+    await broker.refresh_bounds(letters.partitions())
+    for partition in letters.partitions():
+        offset = broker.records.bounds(partition).log_start_offset
+        try:
+            while (chunk := await broker.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
+                for position, batch in batches.headers(chunk.data):
+                    if chunk.data.count(mark, position, position + batch.size) < batch.record_count:
+                        return False
+                offset = chunk.next_offset
+                await asyncio.sleep(0)
+        except Damaged:
+            return False
+    return True

@@ -43,6 +43,7 @@ from logmq.turns import in_turns, uninterrupted
 
 _LETTERS_INTERVAL_S = 10.0
 """How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
+_LOADED_PER_TURN = 10
 _SERVED_TURN = attrgetter("queue.served_turn")
 
 
@@ -70,8 +71,10 @@ class QueueCoordinator:
         """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
         states = {(state.group, state.topic): state for state in self.log.queues.values()}
         restored = await restore_settings(self._context, states.values(), registered) if self._broker.alone else ()
-        queues = [await self._load(key, states.get(key), registered.get(key)) for key in sorted({*states, *registered})]
-        for state, recovery in queues:  # only now, as the defaults of a group depend on all its entries
+        keys = in_turns(sorted({*states, *registered}), _LOADED_PER_TURN)
+        queues = [await self._load(key, states.get(key), registered.get(key)) async for key in keys]
+        # Only now, as the defaults of a group depend on all its entries.
+        async for state, recovery in in_turns(queues, _LOADED_PER_TURN):
             queue = Queue(state, self.log, self._context)
             queue.awaits_topic, queue.counters.lost = recovery.awaits_topic, recovery.lost_count
             for kind, problem in recovery.problems.items():

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -23,7 +24,7 @@ from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letter_topics import dead_letter_topic, is_name_taken, settings_for
-from logmq.broker.queues.queue import Queue
+from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.recovery import may_have_had_id
 from logmq.broker.queues.state import Buried, Destination, Failure, Move, Moving
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
@@ -216,7 +217,7 @@ class DeadLetters:
             with suppress(TopicExists):
                 await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
             target = await topics.find(name)
-        target = await self._broker.choose_format(target, lambda _: True)
+        target = await topics.conversions.prepare_for_keys(name)
         if target.format is Format.PLAIN:
             raise ValuesOnly(name, "headers", "headers")
         return target
@@ -340,10 +341,17 @@ class DeadLetters:
                 await self._broker.refresh_bounds([partition])
                 start = self._broker.records.bounds(partition).log_start_offset
             if start > self._starts.get(destination, 0):
+                for index in list(partitions):
+                    await self._forget_before(index, destination, start)
                 self._starts[destination] = start
-                for index, jobs in partitions.items():
-                    if gone := [offset for offset, at, _ in jobs.dead[destination].entries() if at < start]:
-                        self._queue.finish(index, gone)
+
+    async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
+        dead, offset = self._state.partitions[index].dead[destination], 0
+        while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
+            if gone := [job for job, at, _ in some if at < start]:
+                self._queue.finish(index, gone)
+            offset = some[-1][0] + 1
+            await asyncio.sleep(0)
 
 
 def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:

@@ -18,7 +18,9 @@ from logmq.config.quantities import DAY, show_duration
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import TopicMetadata
 from logmq.storage.engine import LogStore
-from logmq.turns import in_turns
+from logmq.turns import Turns, in_turns
+
+_QUEUES_PER_TURN = 500
 
 Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
 """The first offset that each queue needs, by topic, group and partition."""
@@ -78,8 +80,9 @@ class Holds:
             return
         entries = {topic.name: dict(self._registry.of_topic(topic.name)) for topic in topics}
         starts = await self._ask(list(entries))
-        async for topic in in_turns(topics):
-            for group, entry in entries[topic.name].items():
+        turns = Turns(_QUEUES_PER_TURN)
+        for topic in topics:
+            async for group, entry in turns.over(entries[topic.name].items()):
                 offsets = starts.get(topic.name, {}).get(group)
                 if not self._context.settings_of(group).holds_retention:
                     offsets = dict.fromkeys(range(topic.partition_count), NEVER)

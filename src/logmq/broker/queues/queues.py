@@ -48,7 +48,7 @@ from logmq.limits import (
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.peers.failures import EncodedError, error_of, failure_of
 from logmq.storage.engine import LogStore
-from logmq.turns import uninterrupted
+from logmq.turns import in_turns, uninterrupted
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
@@ -286,13 +286,12 @@ class Queues:
     async def reports_here(self) -> list[QueueReport]:
         """The queues that this broker coordinates, without waiting for other brokers or for a backlog."""
         reports = []
-        for one in self._here():
+        async for one in in_turns(self._here()):
             with suppress(LogMQError):  # it was deleted or handed over a moment ago
                 if self._broker.alone and not one.queue.awaits_topic:
                     await one.intake.read_latest()
                 one.queue.advance()
                 reports.append(admin.report(one))
-            await asyncio.sleep(0)
         return reports
 
     def _here(self) -> list[ServedQueue]:
@@ -421,7 +420,7 @@ class Queues:
     async def _start_offsets(self, topics: list[str]) -> Starts:
         """The starts of the queues of these topics here."""
         found: Starts = {topic: {} for topic in topics}
-        for state in [one.queue.state for one in self._here() if one.queue.state.topic in found]:
+        async for state in in_turns([one.queue.state for one in self._here() if one.queue.state.topic in found]):
             found[state.topic][state.group] = {index: jobs.start_offset() for index, jobs in state.partitions.items()}
         return found
 

@@ -104,6 +104,9 @@ JOBS_LISTED_SIZE_MAX = 4 * MIB
 JOB_ATTEMPTS_MAX = 10_000
 """The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
 
+JOBS_KEPT_MAX = 1_000_000
+"""Running jobs whose locks one broker renews for silent workers. Further ones depend on the workers' own renewals."""
+
 JOB_LOCK_MIN_MS = 100
 JOB_LOCK_MAX_MS = 7 * 24 * 3_600_000
 """The range of lock times. Longer jobs extend their locks."""

@@ -52,7 +52,8 @@ class AsyncJob(HeldJob[T_co], eq=False):
 
     At the end of `async with job:` it is done, unless the block has already acknowledged it. If the block raises an
     `Exception`, the job is retried with the exception as the reason, the traceback is logged, and **the program
-    continues after the block**. Ctrl-C, `SystemExit` and cancellation give the job back, and then propagate.
+    continues after the block**. Ctrl-C, `SystemExit` and cancellation give the job back, and then propagate. After
+    Ctrl-C the attempt does not count.
 
     Any task may acknowledge a job, once. `done`, `retry`, `reject` and `release` return when the broker has stored
     the outcome. They raise `LockLost` if the lock has expired, and `JobFinished` if the job already has an outcome.

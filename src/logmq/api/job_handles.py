@@ -163,7 +163,8 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         with suppress(ClientClosed):
             if isinstance(error, Exception):
                 return self._decide(Outcome.RETRY, True, None, error)
-            self._decide(Outcome.RETURN if isinstance(error, KeyboardInterrupt) else Outcome.RETRY, False, 0, error)
+            is_ctrl_c = isinstance(error, KeyboardInterrupt) or self._handle.worker.is_ctrl_c()
+            self._decide(Outcome.RETURN if is_ctrl_c else Outcome.RETRY, False, 0, error)
         return False
 
     def _not_confirmed(self, error: LogMQError) -> None:

@@ -1,13 +1,15 @@
 """Renews the locks of the jobs that workers hold, three times within each lock time.
 
 It must not run on a thread that runs the program's code, which may block for longer than a lock lasts. So it can serve
-the workers of other event loops, of which it only uses `plan` and `held`.
+the workers of other event loops, of which it only uses `plan` and `held`. While a job holds the GIL, no thread runs at
+all; then the broker renews the locks (`protocols/kafka/kept_locks.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from logmq.api.kafka.cluster import ClusterClient
@@ -32,9 +34,8 @@ _RETRY_S = 0.25
 class LockKeeper:
     """Belongs to the event loop's thread."""
 
-    def __init__(self, cluster: ClusterClient, links: JobLinks) -> None:
+    def __init__(self, cluster: ClusterClient) -> None:
         self._cluster = cluster
-        self._links = links
         self._tasks = Tasks()
         self._renewing: dict[JobWorker, asyncio.Task[None]] = {}
 
@@ -52,32 +53,32 @@ class LockKeeper:
 
     async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
         interval_s, problem = lock_s / _RENEWALS_PER_LOCK, ""
-        while True:
-            await asyncio.sleep(pause_s)
-            pause_s = interval_s
-            try:
-                await self._renew(worker, interval_s)
-            except LogMQError as error:
-                if is_transient(error):
-                    pause_s = min(interval_s, _RETRY_S)
-                elif problem != (problem := str(error)):
-                    _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
+        with closing(JobLinks(self._cluster)) as links:
+            while True:
+                await asyncio.sleep(pause_s)
+                pause_s = interval_s
+                try:
+                    await self._renew(links, worker, interval_s)
+                except LogMQError as error:
+                    if is_transient(error):
+                        pause_s = min(interval_s, _RETRY_S)
+                    elif problem != (problem := str(error)):
+                        _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
 
-    async def _renew(self, worker: JobWorker, interval_s: float) -> None:
+    async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
         by_lock: dict[tuple[str, int, int], list[Hold]] = {}
         for hold in [one for one in list(worker.held) if one.error is None]:
             by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
         parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:
-            parts = await self._extend(worker, parts[:JOBS_TAKEN_MAX], timeout_s) + parts[JOBS_TAKEN_MAX:]
+            parts = await self._extend(links, worker, parts[:JOBS_TAKEN_MAX], timeout_s) + parts[JOBS_TAKEN_MAX:]
 
-    async def _extend(self, worker: JobWorker, parts: list[list[Hold]], timeout_s: float) -> list[list[Hold]]:
+    async def _extend(
+        self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], timeout_s: float
+    ) -> list[list[Hold]]:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
-        acks = [
-            Ack(part[0].topic, part[0].partition, [one.record.offset for one in part], Outcome.EXTEND, part[0].token)
-            for part in parts
-        ]
-        response = await self._links.ask(JobsRequest(worker.plan.group, acks, None), timeout_s)
+        request = JobsRequest(worker.plan.group, list(map(_extension, parts)), None, keeps_locks=True)
+        response = await links.ask(request, timeout_s)
         again = []
         for part, refusal in zip(parts, response.refusals, strict=True):
             if refusal is None:
@@ -91,3 +92,8 @@ class LockKeeper:
                 part[0].error = error
                 _log.warning("cannot renew a lock: %s", error)
         return again
+
+
+def _extension(part: list[Hold]) -> Ack:
+    first, offsets = part[0], [one.record.offset for one in part]
+    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms)

@@ -67,7 +67,7 @@ class ClientSession:
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
         self.transactions = TransactionRunner(self._cluster, new_sender)
-        self.is_interrupted = watch_for_ctrl_c()
+        self.is_ctrl_c = watch_for_ctrl_c()
 
     @cached_property
     def admin(self) -> Admin:
@@ -81,7 +81,7 @@ class ClientSession:
         """Everything for taking jobs."""
         from logmq.api.workers import Workers  # noqa: PLC0415 - most programs only send and read
 
-        return Workers(self._cluster, self._new_session)
+        return Workers(self._cluster, self._new_session, self.is_ctrl_c)
 
     async def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message; returns its place once it is durable."""
@@ -186,7 +186,7 @@ class ClientSessions:
         try:
             flush = await closing
         except asyncio.CancelledError:  # `asyncio.run` is ending
-            await session.close(flush=not session.is_interrupted())
+            await session.close(flush=not session.is_ctrl_c())
             raise
         await session.close(flush=flush)
 

@@ -61,6 +61,7 @@ class Hold(Struct, eq=False):
     topic: str
     partition: int
     token: int
+    lock_ms: int
     attempt: int
     attempts_max: int
     is_plain: bool
@@ -95,11 +96,14 @@ class JobWorker:
         cluster: ClusterClient,
         links: JobLinks,
         plan: WorkPlan,
-        open_workers: set[JobWorker],
+        on_end: Callable[[JobWorker], None],
         keep_locks: Callable[[JobWorker, float], None],
+        is_ctrl_c: Callable[[], bool],
     ) -> None:
-        """The worker is in `open_workers` until it has stopped and holds nothing. `keep_locks` is `LockKeeper.keep`."""
+        """`on_end` is called once the worker has stopped and holds nothing. `keep_locks` is `LockKeeper.keep`."""
         self.plan = plan
+        self.is_ctrl_c = is_ctrl_c
+        """Whether Ctrl-C is the reason why tasks are cancelled."""
         self.held: set[Hold] = set()
         """The jobs whose locks have to be renewed. Any thread may copy the set."""
         self.stock: deque[Hold] = deque()
@@ -107,7 +111,7 @@ class JobWorker:
         self.is_stopped = False
         self._cluster = cluster
         self._links = links
-        self._open_workers = open_workers
+        self._on_end = on_end
         self._keep_locks = keep_locks
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
@@ -116,7 +120,7 @@ class JobWorker:
         self._known_topics: set[str] = set()
         self._loss_count = links.loss_count
         """That of the links when the topics were last known to exist."""
-        self._has_connected = self._is_interrupted = self._is_prefetching = False
+        self._has_connected = self._has_ended = self._is_interrupted = self._is_prefetching = False
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
         self._unanswered: list[int] = []
@@ -124,7 +128,6 @@ class JobWorker:
         self._pending: list[Hold] = []
         self._sending: asyncio.Task[None] | None = None
         self._acknowledging = cluster.retry(f"acknowledge jobs of group {plan.group}")
-        open_workers.add(self)
 
     # -- taking ------------------------------------------------------------------------------------------------------
 
@@ -195,9 +198,11 @@ class JobWorker:
         wanted = dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms
         return TakeRequest(*wanted, id=randbits(63), unanswered=self._unanswered[:])
 
-    async def _ask(self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None) -> JobsResponse:
+    async def _ask(
+        self, acks: list[Ack], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None
+    ) -> JobsResponse:
         """Make one attempt. If its answer is lost, the next take has the broker return the jobs that were in it."""
-        take = request.take
+        request = JobsRequest(self.plan.group, acks, take, keeps_locks=True)
         try:
             response = await self._links.ask(request, timeout_s, stop)
         except BaseException as error:
@@ -215,7 +220,7 @@ class JobWorker:
                 self._known_topics.add(topic)
         self._has_connected = True
         try:
-            response = await self._ask(JobsRequest(self.plan.group, [], request), timeout_s, stop)
+            response = await self._ask([], request, timeout_s, stop)
         except UnknownTopic:
             self._known_topics.clear()
             if self._loss_count == self._links.loss_count:
@@ -235,6 +240,7 @@ class JobWorker:
     def _unpack(self, taken: Taken) -> list[Hold]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
         holds: list[Hold] = []
+        lock = taken.topic, taken.partition, taken.token, taken.lock_ms
         for position, header in batches.headers(taken.data):
             first, end, problem = len(holds), len(holds) + header.record_count, ""
             try:
@@ -243,7 +249,7 @@ class JobWorker:
                 records = [BatchRecord(offset, -1, None, None) for offset in taken.offsets[first:end]]
                 problem = f"its record batch cannot be decoded: {error}"
             holds += [
-                Hold(taken.topic, taken.partition, taken.token, attempt, taken.attempts_max, taken.is_plain, record)
+                Hold(*lock, attempt, taken.attempts_max, taken.is_plain, record)
                 for attempt, record in zip(taken.attempts[first:end], records, strict=True)
             ]
             for hold in holds[first:] if problem else ():
@@ -307,11 +313,18 @@ class JobWorker:
                     await asyncio.sleep(_pause_s(self._acknowledging, error, is_endless=True))
                     continue
                 errors = [error] * len(batch)
+                self._let_locks_expire()
             del self._pending[: len(batch)]
             for hold, refusal in zip(batch, errors, strict=True):
                 _answer(hold, refusal)
             self._acknowledging.restart()
             self._changed()
+
+    def _let_locks_expire(self) -> None:
+        """Make the broker stop keeping the locks of jobs that were given up. Those of held jobs are renewed at once."""
+        self._links.close()
+        if self._lock_s != _NEVER:
+            self._keep_locks(self, self._lock_s)
 
     async def _send(self, batch: list[Hold]) -> list[LogMQError | None]:
         """One attempt. If the worker prefetches and its stock is used up, the request also takes the next jobs."""
@@ -320,7 +333,7 @@ class JobWorker:
         self._is_prefetching &= self._acknowledging.error is None
         take = self._request(plan.topics, plan.prefetch, 0) if self._is_prefetching else None
         try:
-            response = await self._ask(JobsRequest(plan.group, acks, take), self._acknowledging.attempt_s, None)
+            response = await self._ask(acks, take, self._acknowledging.attempt_s, None)
         except BaseException as error:
             for hold in batch:
                 hold.is_in_doubt |= _may_have_arrived(error)
@@ -350,9 +363,9 @@ class JobWorker:
             _log.warning("%s; jobs whose acknowledgements are lost run again", self._timed_out(self._pending[0]))
 
     def close_soon(self) -> None:
-        """Stop, and give up all jobs. An attempt counts if the job was handed to the program from `stock`."""
+        """Stop, and give up all jobs. An attempt counts if the program got the job from `stock`, except at Ctrl-C."""
         self.stop_soon()
-        outcome = Outcome.RETRY if self.plan.topics else Outcome.RETURN
+        outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
         for hold in list(self.held):
             hold.is_given_up = hold.ack is None
             self.submit(hold.decide(outcome, 0, f"worker {self.plan.name} was closed before it finished the job"))
@@ -362,6 +375,8 @@ class JobWorker:
         self.close_soon()
         await self.stop(is_hurried=is_hurried)
         await self._tasks.cancel()
+        if self._pending or self._polls:
+            self._links.close()  # so that the locks expire
         for hold in self._pending:
             hold.error, hold.is_answered = self._timed_out(hold), True
         self._pending.clear()
@@ -376,15 +391,16 @@ class JobWorker:
         """Remove the next job whose lock has not been lost from `stock`. For any thread."""
         try:
             while (hold := self.stock.popleft()).error is not None:
-                pass
+                self.held.discard(hold)
         except IndexError:
             return None
         return hold
 
     def _changed(self) -> None:
         self._changes.notify()
-        if self.is_stopped and not (self.held or self._pending or self._polls) and self in self._open_workers:
-            self._open_workers.remove(self)
+        if self.is_stopped and not (self.held or self._pending or self._polls) and not self._has_ended:
+            self._has_ended = True
+            self._on_end(self)
             if self._lock_s != _NEVER:
                 self._keep_locks(self, 0)
 

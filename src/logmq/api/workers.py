@@ -1,4 +1,4 @@
-"""The workers of one session, with the connections and the renewal of locks that they share."""
+"""The workers of one session, with their connections and the renewal of their locks."""
 
 from __future__ import annotations
 
@@ -18,22 +18,36 @@ from logmq.client.errors import ClientClosed
 if TYPE_CHECKING:
     from logmq.api.session import ClientSession
 
+_SPARE_MAX = 16
+
 
 class Workers:
     """Belongs to the event loop's thread."""
 
-    def __init__(self, cluster: ClusterClient, new_session: Callable[[], ClientSession]) -> None:
+    def __init__(
+        self, cluster: ClusterClient, new_session: Callable[[], ClientSession], is_ctrl_c: Callable[[], bool]
+    ) -> None:
         self._cluster = cluster
         self._new_session = new_session
-        self._links = JobLinks(cluster)
-        self._locks = LockKeeper(cluster, self._links)
-        self._open: set[JobWorker] = set()
+        self._is_ctrl_c = is_ctrl_c
+        self._locks = LockKeeper(cluster)
+        self._open: dict[JobWorker, JobLinks] = {}
+        self._spare: list[JobLinks] = []
+        """The connections of workers that have ended, for the next ones."""
         self._lock_thread: SessionThread | None = None
 
     def new(self, plan: WorkPlan, *, shares_loop: bool) -> JobWorker:
         """A new worker. If the program's own code runs on this loop and may block it, a thread renews the locks."""
         keep_locks = self._keep_on_thread if shares_loop else self._locks.keep
-        return JobWorker(self._cluster, self._links, plan, self._open, keep_locks)
+        links = self._spare.pop() if self._spare else JobLinks(self._cluster)
+        worker = JobWorker(self._cluster, links, plan, self._ended, keep_locks, self._is_ctrl_c)
+        self._open[worker] = links
+        return worker
+
+    def _ended(self, worker: JobWorker) -> None:
+        self._spare.append(self._open.pop(worker))
+        if len(self._spare) > _SPARE_MAX:
+            self._spare.pop(0).close()
 
     def _keep_on_thread(self, worker: JobWorker, lock_s: float) -> None:
         thread = self._lock_thread = self._lock_thread or SessionThread(self._new_session)
@@ -48,7 +62,8 @@ class Workers:
             if self._lock_thread is not None:
                 self._lock_thread.close(flush=False)
             await self._locks.close()
-            self._links.close()
+            for links in [*self._open.values(), *self._spare]:
+                links.close()
 
 
 def _keep(thread: SessionThread, worker: JobWorker, lock_s: float) -> None:

@@ -332,6 +332,37 @@ def test_ctrl_c_gives_back_all_jobs(broker: Broker, name: str, prelude: str) -> 
     assert [one.attempts for one in queue.list_jobs("ready")] == [0, 0]
 
 
+@pytest.mark.parametrize("is_awaited", [True, False])
+def test_ctrl_c_costs_an_asyncio_worker_no_attempt(broker: Broker, name: str, is_awaited: bool) -> None:
+    """Whichever task has the job. A timeout, which is a cancellation too, does cost one."""
+    _, queue = filled(broker, name, b"a")
+    log, started = logmq.AsyncClient(broker.address), asyncio.Event()
+
+    async def run_job() -> None:
+        async for job in log.topic(name).jobs(name):
+            async with job:
+                started.set()
+                await asyncio.Event().wait()
+
+    async def main() -> None:
+        timed_out = asyncio.create_task(run_job())
+        await started.wait()
+        started.clear()
+        timed_out.cancel()
+        working = asyncio.create_task(run_job())
+        await started.wait()
+        signal.raise_signal(signal.SIGINT)
+        await (working if is_awaited else asyncio.Event().wait())
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            asyncio.run(main())
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert [one.attempts for one in queue.list_jobs("ready")] == [1]
+
+
 def test_tls_logins_and_rights(tmp_path: Path, caplog: Any) -> None:
     """A worker that loses its right while it waits gets an error instead of the job."""
     caplog.set_level("INFO", "logmq.audit")

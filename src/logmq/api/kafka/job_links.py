@@ -2,6 +2,9 @@
 
 A broker answers the requests of a connection one after the other, and these wait for jobs or for the disk. So each one
 has a connection to itself while it is under way, and a worker that does one thing at a time needs only one.
+
+The broker keeps the locks that were taken or renewed on a connection for as long as it is open. So each worker has its
+own connections.
 """
 
 from __future__ import annotations
@@ -37,6 +40,7 @@ class JobLinks:
         """Grows whenever a connection fails. The broker may have been replaced by one with less data since."""
         self._cluster = cluster
         self._idle: dict[Address, list[KafkaLink]] = {}
+        self._busy: set[KafkaLink] = set()
         self._coordinators: dict[str, Address] = {}
 
     async def ask(
@@ -54,7 +58,9 @@ class JobLinks:
             raise
 
     def close(self) -> None:
-        """Close the connections that are not in use."""
+        """Close all connections, so that the broker keeps no locks for them. The next request opens a new one."""
+        while self._busy:
+            self._busy.pop().close()
         while self._idle:
             for link in self._idle.popitem()[1]:
                 link.close()
@@ -63,12 +69,18 @@ class JobLinks:
         self, address: Address, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
     ) -> JobsResponse:
         link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s)
-        data = await _exchange(link, request, timeout_s, stop)
+        self._busy.add(link)
+        try:
+            response = _decoded(await _exchange(link, request, timeout_s, stop), address)
+        except BaseException:
+            link.close()  # which makes the broker stop waiting for jobs, and keep none that it has sent
+            raise
+        finally:
+            self._busy.discard(link)
         if len(idle := self._idle.setdefault(address, [])) < _IDLE_LINKS_MAX:
             idle.append(link)
         else:
             link.close()
-        response = _decoded(data, address)
         if response.error is not None:
             raise refusal_of(response.error.kinds, response.error.sentence)
         if response.coordinator is not None:
@@ -97,9 +109,6 @@ async def _exchange(
     try:
         key = ACKNOWLEDGE_JOBS if request.acks else TAKE_JOBS
         return await link.exchange(key, 0, _ENCODER.encode(request), timeout_s)
-    except BaseException:
-        link.close()  # which makes the broker stop waiting for jobs
-        raise
     finally:
         if stop is not None:
             stop.remove_done_callback(end_wait)

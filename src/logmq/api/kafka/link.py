@@ -11,8 +11,11 @@ import os
 import socket
 import struct
 from collections import deque
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, cast
+from weakref import WeakKeyDictionary
 
 from logmq.api.kafka.fields import after_tags
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
@@ -92,6 +95,9 @@ class KafkaLink(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""
         self._transport = cast(asyncio.Transport, transport)
+        with suppress(OSError):  # the connection is gone already
+            descriptor = transport.get_extra_info("socket").fileno()
+            _SOCKETS[self] = descriptor, os.fstat(descriptor)
 
     def data_received(self, data: bytes) -> None:
         """Called by the loop for each chunk."""
@@ -123,12 +129,33 @@ class KafkaLink(asyncio.Protocol):
 
     def _end(self, error: ClientError) -> None:
         self.is_open = False
+        _SOCKETS.pop(self, None)
         while self._waiting:
             response = self._waiting.popleft()
             if not response.done():
                 response.set_exception(error)
         if self._transport is not None:
             self._transport.abort()
+
+
+_SOCKETS: WeakKeyDictionary[KafkaLink, tuple[int, os.stat_result]] = WeakKeyDictionary()
+"""The descriptor and the identity of each open connection."""
+
+
+def _release_sockets() -> None:
+    """Keep a forked child from holding its parent's connections open, and with them the locks of its jobs.
+
+    The descriptors are pointed at /dev/null, since the objects that own their numbers may close them later.
+    """
+    while _SOCKETS:
+        descriptor, identity = _SOCKETS.popitem()[1]
+        with suppress(OSError), Path(os.devnull).open("rb") as null:
+            if os.path.samestat(os.fstat(descriptor), identity):
+                os.dup2(null.fileno(), descriptor, inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_sockets)
 
 
 async def open_link(address: Address, client_id: str, timeout_s: float) -> KafkaLink:

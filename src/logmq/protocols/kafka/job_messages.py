@@ -23,6 +23,10 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     group: str
     acks: list[Ack]
     take: TakeRequest | None
+    keeps_locks: bool = False
+    """Whether the broker is to renew the locks that this request takes or extends, while the connection is open and the
+    worker is silent (`kept_locks.py`). The worker must then name the lock time in each extension, and close the
+    connection if it gives up a job without acknowledging it."""
 
 
 class JobsResponse(Struct, array_like=True):

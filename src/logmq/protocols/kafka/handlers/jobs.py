@@ -19,6 +19,7 @@ from logmq.protocols.kafka.counting import requests_of
 from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
+from logmq.protocols.kafka.kept_locks import kept_locks_of
 
 
 class _Parts(msgspec.Struct, array_like=True):
@@ -50,6 +51,7 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
                 response.coordinator = _coordinator(request.group, context)
                 take = _take if response.coordinator is None else _take_elsewhere
                 response.taken = await take(request.group, request.take, context)
+                _keep_locks(request, response, context)
     except BadFrame:
         raise
     except LogMQError as error:
@@ -75,6 +77,7 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             with suppress(LogMQError):  # the worker's next TakeJobs gets the error
                 response.taken = await _take(request.group, replace(request.take, wait_ms=0), context)
         response.coordinator = _coordinator(request.group, context)
+        _keep_locks(request, response, context)
     return respond(frame, _ENCODER.encode(response))
 
 
@@ -92,7 +95,7 @@ def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
     if (take := request.take) is None:
         return request
     take = replace(take, topics=dict.fromkeys(take.topics), is_kafka=False, workers=[], wants_values=False, user="")
-    return JobsRequest(request.group, request.acks, check_take(take))
+    return replace(request, take=check_take(take))
 
 
 def _check_parts(parts: _Parts) -> None:
@@ -127,6 +130,14 @@ async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContex
         with suppress(asyncio.CancelledError):
             await asyncio.wait([taking])
     return taking.result()
+
+
+def _keep_locks(request: JobsRequest, response: JobsResponse, context: KafkaContext) -> None:
+    if request.keeps_locks:
+        kept = kept_locks_of(context.broker)
+        accepted = [ack for ack, refusal in zip(request.acks, response.refusals, strict=True) if refusal is None]
+        kept.acknowledged(request.group, accepted, context)
+        kept.taken(request.group, response.taken, context)
 
 
 def _coordinator(group: str, context: KafkaContext) -> tuple[str, int] | None:

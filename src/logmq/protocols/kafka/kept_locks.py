@@ -1,0 +1,174 @@
+"""Renews the locks of a worker that is connected but silent, as while its job holds the GIL.
+
+    0          1/3        1/2                     1     of the lock time
+    taken      the worker renews
+                          if it has not, the broker does, for 2/3 of the lock time, again and again
+
+A lock belongs to the connection that last took or renewed it. The broker renews it only while that connection is open
+and the worker's kernel has answered within the last third of the lock time. So the lock of a dead worker ends within
+the lock time. docs/adr/0020-connections-keep-locks.md has the reasons.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, cast
+from weakref import WeakKeyDictionary
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.jobs import Ack, Outcome, Taken
+from logmq.errors import InvalidJobRequest, LogMQError, RequestError
+from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
+from logmq.protocols.jobs import require_work
+from logmq.protocols.kafka.context import KafkaContext
+
+_PROBE_INTERVAL_MAX_S = 30
+_TCP_INFO = struct.Struct("=BxBB52xI")
+"""Of Linux's `tcp_info`: the state, unanswered retransmissions and probes, and the milliseconds since the last ACK."""
+_ESTABLISHED = 1
+
+
+class _LockId(NamedTuple):
+    group: str
+    topic: str
+    partition: int
+    token: int
+
+
+class _Kept:
+    """The unfinished jobs of one lock."""
+
+    __slots__ = ("context", "lock_ms", "offsets", "timer")
+
+    context: KafkaContext
+    lock_ms: int
+    timer: asyncio.TimerHandle
+
+    def __init__(self) -> None:
+        self.offsets: set[int] = set()
+
+
+class KeptLocks:
+    """The locks that the connections of one broker keep. Belongs to the event loop's thread."""
+
+    def __init__(self) -> None:
+        self._locks: dict[_LockId, _Kept] = {}
+        self._job_count = 0
+        self._probed: dict[KafkaContext, int] = {}
+        """The connections that may keep locks, each with the shortest lock time that it has had."""
+        self._renewing: set[asyncio.Task[None]] = set()
+
+    def taken(self, group: str, taken: Sequence[Taken], context: KafkaContext) -> None:
+        """Keep the locks of jobs that are about to be sent on this connection."""
+        for one in taken:
+            self._keep(_LockId(group, one.topic, one.partition, one.token), one.offsets, one.lock_ms, context)
+
+    def acknowledged(self, group: str, acks: Sequence[Ack], context: KafkaContext) -> None:
+        """Note acknowledgements that were accepted. A renewal moves its lock to this connection."""
+        for ack in acks:
+            id = _LockId(group, ack.topic, ack.partition, ack.token)
+            if ack.outcome is not Outcome.EXTEND:
+                self._forget(id, ack.offsets)
+            elif ack.duration_ms is not None and ack.offsets:
+                self._keep(id, ack.offsets, ack.duration_ms, context)
+
+    def _keep(self, id: _LockId, offsets: list[int], lock_ms: int, context: KafkaContext) -> None:
+        if not self._watch(context, lock_ms):
+            return
+        if (kept := self._locks.get(id)) is not None:
+            kept.timer.cancel()
+            kept.context.kept_locks.discard(id)
+        elif self._job_count < JOBS_KEPT_MAX:
+            kept = self._locks[id] = _Kept()
+        else:
+            return
+        self._job_count -= len(kept.offsets)
+        kept.offsets.update(offsets)
+        self._job_count += len(kept.offsets)
+        kept.context, kept.lock_ms = context, lock_ms
+        context.kept_locks.add(id)
+        kept.timer = asyncio.get_running_loop().call_later(lock_ms / 2000, self._on_timer, id)
+
+    def _watch(self, context: KafkaContext, lock_ms: int) -> bool:
+        """Make sure that the broker notices in time if this connection's peer goes away. False if it cannot."""
+        if lock_ms < self._probed.get(context, lock_ms + 1):
+            if not _start_probes(context.socket, lock_ms):
+                return False
+            self._probed[context] = lock_ms
+            context.on_close[self] = lambda _: self._closed(context)
+        return True
+
+    def _closed(self, context: KafkaContext) -> None:
+        del self._probed[context], context.on_close[self]
+        for id in cast(list[_LockId], list(context.kept_locks)):
+            self._forget(id, list(self._locks[id].offsets))
+
+    def _forget(self, id: _LockId, offsets: Sequence[int]) -> None:
+        if (kept := self._locks.get(id)) is not None:
+            self._job_count -= len(kept.offsets)
+            kept.offsets.difference_update(offsets)
+            self._job_count += len(kept.offsets)
+            if not kept.offsets:
+                kept.timer.cancel()
+                kept.context.kept_locks.discard(id)
+                del self._locks[id]
+
+    def _on_timer(self, id: _LockId) -> None:
+        kept = self._locks[id]
+        kept.timer = asyncio.get_running_loop().call_later(kept.lock_ms / 6000, self._on_timer, id)
+        if _is_answering(kept.context.socket, kept.lock_ms):
+            task = asyncio.create_task(self._renew(id, kept, [sorted(kept.offsets)]))
+            self._renewing.add(task)
+            task.add_done_callback(self._renewing.discard)
+
+    async def _renew(self, id: _LockId, kept: _Kept, parts: list[list[int]]) -> None:
+        """Extend the lock of each part. A part is refused as a whole, so its jobs are then tried singly."""
+        duration_ms = max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3)
+        acks = [Ack(id.topic, id.partition, part, Outcome.EXTEND, id.token, duration_ms) for part in parts]
+        with suppress(LogMQError):  # the next timer tries again
+            require_work(kept.context.access, id.group, [id.topic])
+            errors = await kept.context.broker.queues.acknowledge(id.group, "", acks)
+            for part, error in zip(parts, errors, strict=True):
+                if not isinstance(error, RequestError):
+                    continue
+                if len(part) == 1 or isinstance(error, InvalidJobRequest):
+                    self._forget(id, part)
+                else:
+                    await self._renew(id, kept, [[offset] for offset in part])
+
+
+_KEPT: WeakKeyDictionary[BrokerCore, KeptLocks] = WeakKeyDictionary()
+
+
+def kept_locks_of(broker: BrokerCore) -> KeptLocks:
+    """Those of a broker; a process may have several brokers."""
+    return _KEPT.get(broker) or _KEPT.setdefault(broker, KeptLocks())
+
+
+def _start_probes(connected: Any, lock_ms: int) -> bool:
+    """Have the kernel probe the peer twice in each third of the lock time. False if its answers cannot be seen."""
+    try:
+        if not hasattr(socket, "TCP_INFO"):  # not Linux; but a peer on this machine cannot vanish silently
+            return bool(connected.getpeername()[0] == connected.getsockname()[0])
+        interval_s = min(max(1, lock_ms // 6000), _PROBE_INTERVAL_MAX_S)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, interval_s)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
+    except (OSError, ValueError):  # the connection has been closed
+        return False
+    return True
+
+
+def _is_answering(connected: Any, lock_ms: int) -> bool:
+    """Whether the peer's kernel has answered within the last third of the lock time, or owes no answer."""
+    if not hasattr(socket, "TCP_INFO"):
+        return True
+    try:
+        info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+    except (OSError, ValueError):
+        return False
+    state, retransmit_count, probe_count, silence_ms = _TCP_INFO.unpack(info)
+    return bool(state == _ESTABLISHED and (silence_ms <= lock_ms / 3 or not (retransmit_count or probe_count)))

@@ -1,0 +1,162 @@
+"""The broker keeps the locks of a worker whose interpreter gets no turn, but not those of a dead one.
+
+Real time has to pass in these tests, since the broker asks the kernel whether the worker still answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import msgspec
+import pytest
+from tests.integration.broker import run
+from tests.integration.python.logs import until
+from tests.integration.python.test_hosts import program
+from tests.integration.python.test_jobs import counts, filled
+
+import logmq
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.job_links import JobLinks
+from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.client.address import Address
+from logmq.protocols.kafka.job_messages import JobsRequest
+from logmq.testing import Broker
+
+LOCK_MS = 600
+
+
+@contextmanager
+def started(text: str) -> Iterator[subprocess.Popen[bytes]]:
+    """A program that has printed its first line."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(program(text), start_new_session=True, **pipes) as process:
+        try:
+            assert process.stdout.readline() == b"started\n"
+            yield process
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)
+
+
+def test_a_job_may_hold_the_gil_but_dies_with_its_process(name: str) -> None:
+    """For longer than the lock time and the idle timeout. A child that was forked meanwhile does not keep the job."""
+    with logmq.Broker(idle_timeout_ms=500) as broker:
+        _, queue = filled(broker, name, b"a", b"b", backoff=3600)
+        text = f"""
+            import ctypes, os, logmq
+            worker = logmq.Client("{broker.address}").worker("{name}", ["{name}"], lock_time=1)
+            jobs = worker.take(2)
+            jobs[0].done()
+            if os.fork():
+                print("started", flush=True)
+            ctypes.PyDLL(None).sleep(600)
+        """
+        with started(text) as process:
+            time.sleep(1.6)
+            assert counts(queue) == (0, 0, 1, 0)
+            process.kill()
+            until(lambda: counts(queue) == (0, 1, 0, 0))
+
+
+async def take(links: JobLinks, name: str, *, keeps_locks: bool) -> Taken:
+    request = JobsRequest(name, [], TakeRequest({name: None}, "worker", 2, 0, LOCK_MS), keeps_locks)
+    (taken,) = (await links.ask(request, 60)).taken
+    return taken
+
+
+def links_to(broker: logmq.Broker) -> JobLinks:
+    return JobLinks(ClusterClient([Address("127.0.0.1", broker.port)], 60))
+
+
+async def test_which_connection_keeps_a_lock(broker: logmq.Broker, name: str) -> None:
+    """The one that last renewed it, also if another job of the lock is finished elsewhere; not an earlier client's."""
+    _, queue = filled(broker, name, *[b"job"] * 4, backoff=3600)
+    first, second = links_to(broker), links_to(broker)
+    await take(second, name, keeps_locks=False)
+    kept = await take(first, name, keeps_locks=True)
+    await second.ask(JobsRequest(name, [Ack(name, 0, [2, 3], Outcome.EXTEND, kept.token, LOCK_MS)], None, True), 60)
+    await first.ask(JobsRequest(name, [Ack(name, 0, [2], Outcome.DONE, kept.token)], None), 60)
+    first.close()
+    await asyncio.sleep(1.5 * LOCK_MS / 1000)
+    assert counts(queue) == (0, 2, 1, 0)
+    second.close()
+    await asyncio.to_thread(until, lambda: counts(queue) == (0, 3, 0, 0))
+
+
+def test_earlier_brokers_can_read_the_requests() -> None:
+    class EarlierRequest(msgspec.Struct, array_like=True):
+        group: str
+        acks: list[Ack]
+        take: TakeRequest | None
+
+    data = msgspec.msgpack.encode(JobsRequest("group", [], None, keeps_locks=True))
+    assert msgspec.msgpack.decode(data, type=EarlierRequest) == EarlierRequest("group", [], None)
+
+
+def test_a_job_whose_acknowledgement_has_failed_is_not_kept(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Broker() as broker:
+        topic, queue = filled(broker, name, b"a", backoff=3600)
+        jobs = topic.jobs(name, lock_time=LOCK_MS / 1000)
+        job = next(jobs)
+
+        async def refuse(*_: object) -> None:
+            raise logmq.ServerError("AUTHENTICATION_FAILED", "the password has changed")
+
+        monkeypatch.setattr(JobLinks, "ask", refuse)
+        with pytest.raises(logmq.AuthenticationFailed):
+            job.done()
+        until(lambda: counts(queue) == (0, 1, 0, 0))
+
+
+@pytest.mark.long
+def test_a_worker_that_does_not_read_keeps_its_job(name: str) -> None:
+    """A large job arrives for its next take while it holds the GIL."""
+    with logmq.Broker(slow_reader_timeout_ms=1000) as broker:
+        broker.create_topic(name, settings={"max.message.bytes": 20_000_000})
+        topic, queue = filled(broker, name, b"a", backoff=3600)
+        text = f"""
+            import ctypes, threading, time, logmq
+            worker = logmq.Client("{broker.address}").worker("{name}", ["{name}"], lock_time=3)
+            jobs = worker.take()
+            threading.Thread(target=worker.take).start()
+            time.sleep(0.3)
+            print("started", flush=True)
+            ctypes.PyDLL(None).sleep(600)
+        """
+        with started(text):
+            topic.send(bytes(15_000_000))
+            time.sleep(12)
+            assert counts(queue) == (0, 0, 2, 0)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("ip") is None, reason="needs root and iproute2")
+def test_the_job_of_a_lost_machine_returns_within_the_lock_time() -> None:
+    """The worker is frozen, which keeps its job. Then the network disappears, and no connection is closed."""
+    text = """
+        import os, signal, subprocess, time, logmq
+        network = lambda state: subprocess.run(["ip", "link", "set", "lo", state], check=True)
+        network("up")
+        with logmq.Broker() as broker:
+            broker.topic("t").send(b"job")
+            queue, port = broker.queue("g", "t"), broker.port
+            queue.configure(backoff=3600, lock_time=6)
+            if not (child := os.fork()):
+                job = next(logmq.Client(f"127.0.0.1:{port}").topic("t").jobs("g"))
+                os.kill(os.getpid(), signal.SIGSTOP)
+            os.waitpid(child, os.WUNTRACED)
+            time.sleep(9)
+            print(queue.info().running)
+            network("down")
+            time.sleep(6.2)
+            network("up")
+            print(queue.info().running)
+            os.kill(child, signal.SIGKILL)
+    """
+    assert run(["unshare", "--net", *program(text)]) == (0, "1\n0\n")

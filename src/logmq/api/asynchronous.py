@@ -372,7 +372,8 @@ class AsyncTopic(TopicHandle[T]):
         - `group` is the name of a consumer group. Its members share the partitions, and resume from its committed
           offsets. Without a group, nothing is committed.
         - `start` is a position, as in `read`. With a group, it applies only to partitions without a committed offset.
-        - `timeout` ends the iteration after this many seconds without a message. By default it never ends.
+        - `timeout` ends the iteration after this many seconds without a message. By default it never ends. A member of
+          a group that has no partition waits a minute longer, in which it may take over from one that was killed.
         - `auto_commit` commits a message after the loop has asked for the next one. If the loop body raises or breaks,
           the message is delivered again. With `False`, only `AsyncSubscription.commit` and transactions commit.
         - `partition` reads a single partition. It cannot be combined with `group`.

@@ -45,6 +45,8 @@ _SEQUENCE_MASK = 0x7FFFFFFF
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
+_STALL_S = 0.1
+"""A timer that is later than this shows that the event loop was blocked."""
 _OWNER, _BODY, _TIME = attrgetter("owner"), attrgetter("body"), attrgetter("timestamp_ms")
 
 
@@ -147,7 +149,8 @@ class Sender:
         if self._is_closed:
             _fail(messages, ClientClosed())
             return
-        self._timer = self._timer or self._loop.call_later(self._cluster.timeout_s, self._expire)
+        if self._timer is None:
+            self._set_timer(self._cluster.timeout_s)
         if topic in self._unrouted:
             self._unrouted[topic] += messages
         else:
@@ -192,10 +195,22 @@ class Sender:
 
     # -- deadlines -----------------------------------------------------------------------------------------------------
 
+    def _set_timer(self, delay_s: float) -> None:
+        delay_s = max(_TIMER_MIN_S, delay_s)
+        self._timer = self._loop.call_later(delay_s, self._on_timer, self._loop.time() + delay_s)
+
+    def _on_timer(self, due_s: float) -> None:
+        """If the program has kept the loop from running, the messages first get the time for one attempt."""
+        if self._loop.time() > due_s + _STALL_S:
+            self._timer = self._loop.call_later(ATTEMPT_MIN_S, self._expire)
+        else:
+            self._expire()
+
     def _expire(self) -> None:
         """Fail the messages whose time is up, and set the timer for the next."""
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
         waiting = [(self._unrouted[topic], retry) for topic, retry in self._routing.items()]
         busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
         for lane, retry in busy:
@@ -205,9 +220,8 @@ class Sender:
             self._expire_queue(queue, retry)
         waiting += [(lane.batch, retry) for lane, retry in busy]
         deadlines = [one for messages, retry in waiting for one in _deadlines(messages, retry).values() if one > -inf]
-        delay_s = max(_TIMER_MIN_S, min(deadlines, default=inf) - self._loop.time())
-        is_needed = bool(busy or self._unrouted)
-        self._timer = self._loop.call_later(min(delay_s, self._cluster.timeout_s), self._expire) if is_needed else None
+        if busy or self._unrouted:
+            self._set_timer(min(min(deadlines, default=inf) - self._loop.time(), self._cluster.timeout_s))
 
     def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
         if late := self._late_owners(queue, retry):

@@ -43,6 +43,19 @@ async def test_a_send_does_not_inherit_the_deadline_of_an_earlier_one(faulty: Br
     faulty.fill(False)
 
 
+@pytest.mark.parametrize("turn_count", [2, 4])
+async def test_a_blocked_event_loop_does_not_fail_a_send(broker: logmq.Broker, name: str, turn_count: int) -> None:
+    """The program blocks it for longer than the timeout, while the message is queued or on its way."""
+    broker.topic(name).send(b"first")
+    async with logmq.AsyncClient(broker.address, timeout=0.3) as log:
+        await log.topic(name).send(b"second")
+        sending = asyncio.create_task(log.topic(name).send(b"third"))
+        for _ in range(turn_count):
+            await asyncio.sleep(0)
+        time.sleep(0.6)  # noqa: ASYNC251
+        assert (await sending).offset == 2
+
+
 async def test_a_batch_in_doubt_is_repeated_for_the_call_that_still_waits(faulty: Broker) -> None:
     """Each of its messages is stored once, also that of the call that has given up."""
     async with logmq.AsyncClient(faulty.address) as log:

@@ -426,9 +426,8 @@ class QueueCoordinator:
         """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + request.wait_ms / 1000
-        for served in self.of_group(group) if request.unanswered else ():
-            if served.queue.state.topic in request.topics:
-                served.queue.return_unanswered(request.unanswered)
+        if request.unanswered:
+            self.return_unanswered(group, request.topics, request.unanswered)
         while True:
             queues: list[ServedQueue] = []
             try:
@@ -446,6 +445,13 @@ class QueueCoordinator:
             finally:
                 for served in queues:
                     served.queue.take_count -= 1
+
+    def return_unanswered(self, group: str, topics: Collection[str], request_ids: Collection[int]) -> None:
+        """Give back the jobs of these requests, whose answers never reached their worker."""
+        for served in self.of_group(group):
+            if served.queue.state.topic in topics:
+                served.queue.return_unanswered(request_ids)
+                served.queue.wake()
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
         """Take what is ready now, first from the queue that has handed out nothing for the longest time."""

@@ -28,7 +28,7 @@ from logmq.broker.queues.jobs import (
     check_take,
 )
 from logmq.broker.queues.letter_topics import automatic_topics_of
-from logmq.broker.queues.queue import TOKEN_MIN, QueueContext, shortened, unknown_attempt
+from logmq.broker.queues.queue import RANDOM, TOKEN_MIN, QueueContext, shortened, unknown_attempt
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state_log import StateLog
@@ -36,7 +36,15 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.clock import Clock
 from logmq.config.groups import QueueSettings, queue_settings
-from logmq.errors import InternalTopic, InvalidJobRequest, LogMQError, UnknownGroup, UnknownQueue, UnknownTopic
+from logmq.errors import (
+    InternalTopic,
+    InvalidJobRequest,
+    LogMQError,
+    Unavailable,
+    UnknownGroup,
+    UnknownQueue,
+    UnknownTopic,
+)
 from logmq.limits import (
     GROUP_PARTITION_COUNT,
     JOB_DELAY_MAX_MS,
@@ -44,6 +52,7 @@ from logmq.limits import (
     JOB_LOCK_MIN_MS,
     JOBS_ACKNOWLEDGED_MAX,
     JOBS_LISTED_MAX,
+    ROUTE_TIME_MAX_S,
 )
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.peers.failures import EncodedError, error_of, failure_of
@@ -79,6 +88,7 @@ class Queues:
         self._holds = Holds(self._context, store, self._all_start_offsets)
         self._settings: dict[str, QueueSettings] = {}
         self._settings_version = -1
+        self._returning: set[asyncio.Task[None]] = set()
         self._tidying: asyncio.Task[None] | None = None
         self._registry.on_change = self._watch
         if router is None:
@@ -103,7 +113,7 @@ class Queues:
         with suppress(TimeoutError):
             async with asyncio.timeout(_STOP_TIME_MAX_S):
                 flushes = [one.log.flush() for one in self.coordinators.all().values()]
-                await asyncio.gather(*flushes, return_exceptions=True)
+                await asyncio.gather(*flushes, *self._returning, return_exceptions=True)
         await self.coordinators.close()
 
     async def _load(self, partition: TopicPartition) -> QueueCoordinator:
@@ -205,15 +215,42 @@ class Queues:
         Raises: InvalidJobRequest, UnknownPartition, and as `open`.
         """
         await self.prepare_take(group, request)
+        take = self._take if self.coordinators.router is None else self._take_in_cluster
         while request.wait_ms > _WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
-            if taken := await self._take(group, replace(request, wait_ms=_WAIT_SLICE_MS)):
+            if taken := await take(group, replace(request, wait_ms=_WAIT_SLICE_MS)):
                 return taken
             waited_ms = max(_WAIT_SLICE_MS, round((self._context.clock.monotonic() - began_s) * 1000))
             request = replace(request, wait_ms=max(0, request.wait_ms - waited_ms))
-        return await self._take(group, request)
+        return await take(group, request)
 
-    @routed("queues.take")
+    async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
+        """An attempt that fails or is cancelled may have locked jobs. They are returned, also by a new coordinator."""
+        router, clock = self.coordinators.router, self._context.clock
+        assert router is not None
+        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
+        while True:
+            request = replace(request, id=request.id or RANDOM.getrandbits(63))
+            try:
+                return await self._take(group, request)
+            except (Unavailable, asyncio.CancelledError) as error:
+                returning = asyncio.ensure_future(self._return_if_possible(group, list(request.topics), request.id))
+                self._returning.add(returning)
+                returning.add_done_callback(self._returning.discard)
+                if isinstance(error, asyncio.CancelledError) or clock.monotonic() >= deadline_s:
+                    raise
+            await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
+            request = replace(request, id=0)
+
+    async def _return_if_possible(self, group: str, topics: list[str], request_id: int) -> None:
+        with suppress(LogMQError):  # then the locks expire
+            await self._return_unanswered(group, topics, request_id)
+
+    @routed("queues.return_unanswered")
+    async def _return_unanswered(self, group: str, topics: list[str], request_id: int) -> None:
+        self.coordinators.of(group).return_unanswered(group, set(topics), [request_id])
+
+    @routed("queues.take", once=True)
     async def _take(self, group: str, request: TakeRequest) -> list[Taken]:
         return await self.coordinators.of(group).take(group, request)
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import Any
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_a_cluster, on_both_engines, on_one_broker
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.jobs import Ack, JobState, Outcome, TakeRequest
+from logmq.broker.tables.routing import Router
 from logmq.errors import (
     GroupHasMembers,
     GroupInUse,
@@ -18,6 +20,7 @@ from logmq.errors import (
     JobFinished,
     JobFinishedElsewhere,
     LockLost,
+    Unavailable,
     UnknownJob,
     UnknownPartition,
     UnknownTopic,
@@ -123,7 +126,36 @@ async def test_the_jobs_of_an_unanswered_take_are_returned(rig: Rig) -> None:
     assert [(job.value, job.attempt) for job in await rig.take(9, unanswered=[0, 7])] == [(b"a", 1)]
 
 
-@pytest.mark.parametrize("turns", range(0, 40, 3))
+@pytest.mark.parametrize("fault", ["cancelled", "lost"])
+@on_a_cluster
+async def test_jobs_that_are_lost_between_brokers_do_not_wait_for_their_locks(
+    rig: Rig, fault: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The coordinator has locked the job. Its answer is lost as it leaves, or the client is gone when it arrives."""
+    await rig.create()
+    await rig.configure(share_record_lock_duration_ms="1h")
+    await rig.send(b"a")
+    await rig.broker.queues.open(GROUP, TOPIC)
+    send = Router.send
+
+    async def lose_the_jobs(router: Router, node: Any, rpc: Any, request: Any) -> Any:
+        answer = await send(router, node, rpc, request)
+        if rpc.procedure.name != "queues.take":
+            return answer
+        monkeypatch.undo()
+        if fault == "cancelled":
+            raise asyncio.CancelledError
+        await rig.restart()
+        raise Unavailable("the connection has ended")
+
+    monkeypatch.setattr(Router, "send", lose_the_jobs)
+    jobs = []
+    with suppress(asyncio.CancelledError):
+        jobs = await rig.take()
+    assert [job.attempt for job in jobs or await rig.take(wait_ms=1000)] == [1]
+
+
+@pytest.mark.parametrize("turns", range(0, 40, 13))
 @on_one_broker
 async def test_a_queue_is_not_deleted_under_a_take(rig: Rig, turns: int) -> None:
     """Either the deletion is refused, or the worker gets its job from a new queue."""

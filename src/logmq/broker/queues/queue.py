@@ -155,8 +155,14 @@ class Queue:
         self._set_timer(0.0)
 
     def close(self, error: LogMQError) -> None:
-        """Stop the timer and wake the long polls. Calls that are in progress fail with `error`."""
-        self.closed = error
+        """Stop the timer and wake the long polls. Calls that are in progress fail with `error`.
+
+        It lets go of its jobs, so its log must be closed, or be told next that it is deleted. The queue itself is part
+        of reference cycles, and the garbage collector may not look at an old one for days.
+        """
+        self.closed, self.order = error, None
+        for memory in (self.state.partitions, self.state.dedup_ids, self.state.endings, self.errors):
+            memory.clear()
         if self._timer is not None:
             self._timer.cancel()
         for waiter in self.waiters:

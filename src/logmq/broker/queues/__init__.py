@@ -32,5 +32,6 @@ only offsets; the messages stay in their topic, and are read when a worker takes
     admin.py         reports, lists, retries and cancels jobs
     state.py         the durable state and its changes, without I/O
     job_list.py      millions of jobs in little memory
+    dedup_ids.py     the deduplication ids that were seen lately
     state_log.py     stores the changes, and snapshots
 """

@@ -286,11 +286,7 @@ class Intake:
     def _forget_old_ids(self, topic: TopicMetadata, count_max: int) -> None:
         behind = self._behind(range(topic.partition_count))
         horizon_ms = min([self._read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
-        ids, oldest_ms = self._state.dedup_ids, horizon_ms - self._queue.settings.dedup_window_ms
-        for _ in range(min(count_max, len(ids))):
-            if next(iter(ids.values())) > oldest_ms:
-                break
-            ids.popitem(last=False)
+        self._state.dedup_ids.forget(horizon_ms - self._queue.settings.dedup_window_ms, count_max)
 
     def report_lost(self, count: int, cause: str) -> None:
         """Report jobs that cannot be handed out because their messages are gone."""
@@ -345,7 +341,7 @@ class Intake:
             id_count = len(self._state.dedup_ids)
             self._enter(self._progress(index, unread, end, anchors), found)
             if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
-                self._forget_old_ids(topic, len(self._state.dedup_ids) - id_count)
+                self._forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 

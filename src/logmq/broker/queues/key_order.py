@@ -65,6 +65,11 @@ class KeyOrder:
         hashed = self._remove(offset)
         return None if hashed is None else self._first(hashed)
 
+    def dissolve(self) -> list[list[int]]:
+        """End all chains. Returns the blocks, which take a while to free."""
+        blocks, self._blocks, self._firsts, self._hashes = self._blocks, [[]], [0], JobList()
+        return blocks
+
     def _first(self, hashed: int) -> int | None:
         lowest = hashed << 64
         number = bisect_right(self._firsts, lowest) - 1

@@ -12,7 +12,7 @@ import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -100,6 +100,13 @@ def shortened(reason: str, job_count: int) -> str:
     return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
 
 
+def _free_in_turns(parts: list[Any]) -> None:
+    """Let go of large collections, one in each turn of the loop: freeing a million objects takes 0.1 s."""
+    if len(parts) > 1:
+        parts.pop()
+        asyncio.get_running_loop().call_soon(_free_in_turns, parts)
+
+
 class QueueContext(Struct, frozen=True):
     """What the queues of a broker share."""
 
@@ -160,8 +167,10 @@ class Queue:
         It lets go of its jobs, so its log must be closed, or be told next that it is deleted. The queue itself is part
         of reference cycles, and the garbage collector may not look at an old one for days.
         """
-        self.closed, self.order = error, None
-        for memory in (self.state.partitions, self.state.dedup_ids, self.state.endings, self.errors):
+        self.closed = error
+        self._drop_chains()
+        _free_in_turns(list(self.state.dedup_ids.shards.values()))
+        for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.errors):
             memory.clear()
         if self._timer is not None:
             self._timer.cancel()
@@ -411,9 +420,13 @@ class Queue:
 
     def forget_order(self) -> None:
         """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
-        self.order = None
+        self._drop_chains()
         self.note_due(0)
         self.wake()
+
+    def _drop_chains(self) -> None:
+        _free_in_turns([block for order in (self.order or {}).values() for block in order.dissolve()])
+        self.order = None
 
     # -- acknowledgements --------------------------------------------------------------------------------------------
 

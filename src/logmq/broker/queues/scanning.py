@@ -20,8 +20,8 @@ from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _INLINE_COUNT_MAX = 500
 """Records that are decoded on the event loop, in some 5 ms."""
-_STEP_COUNT = 1_000
-_RUN_COUNT = 100
+_STEP_COUNT = 500
+_RUN_COUNT = 200
 """Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
 _DUE_MAX_MS = 253_402_300_799_999
 """The end of the year 9999, after which clients cannot show a date."""

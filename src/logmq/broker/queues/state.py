@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.limits import JOB_ENDINGS_KEPT_MAX
@@ -358,8 +359,7 @@ class QueueState:
         self.version = created.version
         """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
         self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
-        self.dedup_ids: OrderedDict[bytes, int] = OrderedDict()
-        """The time of the message that has each id, in the order in which they were read."""
+        self.dedup_ids = DedupIds()
         self.move: Move | None = None
         self.settings: SettingsCopy | None = None
         self.tokens = list(created.tokens)
@@ -434,9 +434,7 @@ class QueueState:
             if change.ready or change.delayed or change.failed:
                 jobs.take_out(jobs.cancelled.offsets_in(0, jobs.cursor))
             jobs.cancelled.remove_range(0, jobs.cursor)
-        for dedup_id, time_ms in change.dedup_ids.items():
-            self.dedup_ids.pop(dedup_id, None)  # unlike `move_to_end`, this keeps the underlying dict in order, too
-            self.dedup_ids[dedup_id] = time_ms
+        self.dedup_ids.update(change.dedup_ids)
         if change.results:
             self.results = dict(list((self.results | change.results).items())[-_RESULTS_MAX:])
         for ending in change.endings:
@@ -494,7 +492,7 @@ class QueueState:
         if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
             self.move = None
         if change.offset < jobs.cursor:
-            self.dedup_ids.clear()  # otherwise messages that are read again would be duplicates of themselves
+            self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
             self.tokens = []
             self.endings.clear()
         jobs.cursor, self.version = change.offset, change.version
@@ -505,7 +503,8 @@ class QueueState:
         first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
         partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
         cursor = self.partitions[0].cursor if self.dedup_ids or self.settings or self.endings or self.results else 0
-        ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in _in_pieces(self.dedup_ids))
+        pieces = chain(*map(_in_pieces, self.dedup_ids.shards.values()))
+        ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in pieces)
         last: list[Change] = [] if self.settings is None else [Scanned(number, 0, cursor, settings=self.settings)]
         if self.endings or self.results:
             last.append(Scanned(number, 0, cursor, endings=list(self.endings.values()), results=self.results))

@@ -77,11 +77,22 @@ class ServedQueue:
         queue.advance()
         if queue.lacks_keys:
             await self.intake.read_keys(self.dead_letters.messages)
-        if queue.ready_count(partitions) < handout.count_left:
-            try:
-                await self.intake.fill(partitions, handout.count_left)
-            except READ_FAILURES as error:
-                handout.failure = error
+        count = len(handout.taken)
+        while True:
+            if queue.ready_count(partitions) < handout.count_left:
+                try:
+                    await self.intake.fill(partitions, handout.count_left)
+                except READ_FAILURES as error:
+                    handout.failure = error
+            if not queue.ready_count(partitions):
+                return
+            await self._take_in_turn(topic, partitions, handout)
+            # Otherwise none of the ready jobs could run after all, but unread messages may have some that can.
+            if len(handout.taken) > count or queue.ready_count(partitions):
+                return
+
+    async def _take_in_turn(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
+        queue = self.queue
         indexes = range(topic.partition_count) if partitions is None else partitions
         first = self._turn
         for number in range(first, first + len(indexes)):

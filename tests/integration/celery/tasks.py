@@ -5,6 +5,7 @@ Tasks note in files that they have run, and wait for files, so that tests need n
 
 from __future__ import annotations
 
+import ctypes
 import json
 import os
 import signal
@@ -128,6 +129,12 @@ def die_in_chord(self, path, step, whole_worker=False):
 def hold_pid(path):
     note(path, os.getpid())
     signal.pause()
+
+
+@shared_task(name="hold_gil")
+def hold_gil(path, seconds):
+    note(path, "started")
+    ctypes.PyDLL(None).sleep(seconds)
 
 
 @shared_task(name="grow", bind=True)

@@ -236,6 +236,23 @@ def test_a_long_task_keeps_its_lock(url: str, namespace: str, log: logmq.Client,
 
 
 @long
+@pytest.mark.parametrize("acks_late", [False, True])
+def test_a_task_that_holds_the_gil_runs_once(
+    url: str, namespace: str, log: logmq.Client, tmp_path: Path, acks_late: bool
+) -> None:
+    """It stops all threads of a solo worker for three lock times, while another worker is waiting for tasks."""
+    with Project(url, task_acks_late=acks_late, broker_transport_options={"lock_time": 4}) as project:
+        project.worker("second", "-Q", "other").ready()
+        result = project.task("hold_gil").delay(str(tmp_path / "ran"), 12)
+        project.worker("first", pool="solo")
+        eventually(lambda: lines(tmp_path / "ran"))
+        project.app.control.add_consumer("celery", destination=["second@test"])
+        result.get(WAIT_S)
+        eventually(lambda: unfinished(log, namespace) == 0)
+        assert lines(tmp_path / "ran") == ["started"]
+
+
+@long
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_a_busy_worker_stops_without_losing_a_task(url: str, tmp_path: Path, pool: str) -> None:
     """Without `acks_late`, each task has either run or gone back to the queue."""

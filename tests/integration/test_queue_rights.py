@@ -113,6 +113,42 @@ def test_a_reader_holds_retention_back_only_for_a_while(stage: Stage, may_write:
     until(lambda: pass_days(stage, 0) or (stage.values("t"), stage.values("dlq.t.g")) == kept)
 
 
+def test_a_reader_cannot_keep_a_message_by_failing_it_again_and_again(stage: Stage) -> None:
+    """Its newest letter is still there, but no longer stands in for it."""
+    stage.log.create_topic("t", settings={"retention.ms": "1d"})
+    stage.log.topic("t").send(b"a")
+    stage.call("PUT", QUEUE, "ada")
+    pass_days(stage, 7)
+    stage.reject()
+    pass_days(stage, 2)
+    until(lambda: pass_days(stage, 0) or not stage.values("t"))
+    assert stage.call("POST", f"{QUEUE}/jobs/retry", "ada", json={"states": ["dead"]}).json() == {"count": 1}
+    assert (stage.call("POST", f"{QUEUE}/take", "ada").json()["jobs"], stage.values("dlq.t.g")) == ([], [b"a"])
+
+
+def test_an_idempotency_key_answers_only_the_same_request(stage: Stage) -> None:
+    stage.log.topic("t").send(b"a")
+    stage.reject()
+    options = {"json": {"ids": ["0-0"]}, "headers": {"Idempotency-Key": "k"}}
+    for action in ("retry", "retry", "cancel", "cancel"):
+        assert stage.call("POST", f"{QUEUE}/jobs/{action}", "ada", **options).json() == {"count": 1}
+    assert stage.log.queue("g", "t").info().ready == 0
+
+
+def test_a_worker_that_loses_its_rights_does_not_start_the_jobs_that_it_has_prefetched(
+    stage: Stage, caplog: Any
+) -> None:
+    """Their locks will expire. `logmq work` stops its commands for the same reason."""
+    stage.log.topic("t").send_many([b"a", b"b"])
+    with logmq.Client(stage.broker.address, user="ada", password=PASSWORD) as log:
+        jobs = log.topic("t").jobs("g", prefetch=2, lock_time=0.3, timeout=0)
+        next(jobs).done()
+        stage.admin.remove_acl(parse_rule("allow User:ada read group:g"))
+        until(lambda: "cannot renew" in caplog.text)
+        with pytest.raises(logmq.NotAuthorized):
+            next(jobs)
+
+
 def test_a_reader_delays_the_erasure_of_a_key_only_for_a_while(stage: Stage) -> None:
     """The queue reports that it holds compaction back."""
     stage.log.create_topic("t", settings={"cleanup.policy": "compact", "max.compaction.lag.ms": "1h"})

@@ -27,6 +27,7 @@ from logmq.errors import LogMQError, TopicExists, UnknownGroup, UnknownQueue, Un
 
 T = TypeVar("T")
 
+_MISSING, _HIDDEN = -1, -2
 _SIMPLE_KEY = re.compile(rb"\w[\w .:@+-]*")
 
 
@@ -181,19 +182,22 @@ class Admin:
         All attempts have the same `Idempotency-Key`, by which a queue recognizes a repeated request.
         """
         retry, data = self._cluster.retry(action), b"" if body is None else msgspec.json.encode(body)
-        key, existed = token_hex(16), None
+        key, before = token_hex(16), None
 
         async def attempt(timeout_s: float) -> bytes:
-            nonlocal existed
-            if already is not None and existed is None:
+            nonlocal before
+            if already is not None and (before is None or retry.in_doubt):
                 async with self._cluster.http(timeout_s) as link:
-                    existed = await _exists(link, already.path, if_hidden=method == "DELETE")
+                    now = await _identity(link, already.path)
+                before = now if before is None else before
+                if method == "DELETE" and before >= 0 and now not in {before, _HIDDEN}:
+                    return b""  # it is gone, and a successor must not be deleted
             try:
                 async with self._cluster.http(timeout_s) as link:
                     return await link.ask(method, target, data, idempotency_key=key)
             except LogMQError as error:
-                has_changed = existed == (method == "DELETE")
-                if retry.in_doubt and has_changed and already is not None and isinstance(error, already.errors):
+                had_work = before == _HIDDEN or (before != _MISSING) == (method == "DELETE")
+                if retry.in_doubt and had_work and already is not None and isinstance(error, already.errors):
                     return b""
                 retry.in_doubt |= is_in_doubt(error)
                 raise
@@ -201,15 +205,14 @@ class Admin:
         return await retry.run(attempt)
 
 
-async def _exists(link: HttpLink, path: str, *, if_hidden: bool) -> bool:
-    """Whether a topic, a group or a queue exists; `if_hidden` if the broker does not tell. Raises: as `ask`."""
+async def _identity(link: HttpLink, path: str) -> int:
+    """When a topic was created, 0 for a group or a queue, or else `_MISSING` or `_HIDDEN`. Raises: as `ask`."""
     try:
-        await link.ask("GET", path)
+        return int(msgspec.json.decode(await link.ask("GET", path)).get("created_ms", 0))
     except (UnknownTopic, UnknownGroup, UnknownQueue):
-        return False
+        return _MISSING
     except ServerError:
-        return if_hidden
-    return True
+        return _HIDDEN
 
 
 def record_of(topic: str, partition: int, found: records.Record) -> Record[Any]:

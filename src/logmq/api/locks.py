@@ -18,7 +18,7 @@ from logmq.api.kafka.retry import is_transient
 from logmq.api.tasks import Tasks
 from logmq.broker.queues.jobs import Ack, Outcome
 from logmq.client.errors import refusal_of
-from logmq.errors import InvalidJobRequest, LogMQError
+from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.protocols.kafka.job_messages import JobsRequest
 
@@ -78,7 +78,12 @@ class LockKeeper:
     ) -> list[list[Hold]]:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
         request = JobsRequest(worker.plan.group, list(map(_extension, parts)), None, keeps_locks=True)
-        response = await links.ask(request, timeout_s)
+        try:
+            response = await links.ask(request, timeout_s)
+        except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
+            for hold in [hold for part in parts for hold in part if hold.ack is None]:
+                hold.error = denial
+            raise
         again = []
         for part, refusal in zip(parts, response.refusals, strict=True):
             if refusal is None:

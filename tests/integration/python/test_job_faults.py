@@ -143,7 +143,7 @@ sys.stdin.read()"""
 # -- lost connections and brokers --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("outcome", ["done", "reject"])
+@pytest.mark.parametrize("outcome", ["done", "reject", "release"])
 def test_an_acknowledgement_whose_answer_is_lost_succeeds(
     broker: Broker, name: str, outcome: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -157,7 +157,7 @@ def test_an_acknowledgement_whose_answer_is_lost_succeeds(
 
     monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
     getattr(job, outcome)()
-    assert counts(queue) == (0, 0, 0, int(outcome == "reject"))
+    assert counts(queue) == (int(outcome == "release"), 0, 0, int(outcome == "reject"))
 
 
 @pytest.mark.parametrize("outcome", ["done", "retry", "reject"])
@@ -210,6 +210,26 @@ def test_repeated_administration_reports_the_true_outcome(
     broker.delete_topic(f"{name}-new")
     with pytest.raises(logmq.UnknownTopic):
         broker.delete_topic(f"{name}-new")
+
+
+def test_a_repeated_deletion_spares_a_new_topic_of_the_same_name(
+    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker.create_topic(name)
+    ask = HttpLink.ask
+
+    async def lose_the_answer(link: HttpLink, method: str, *arguments: Any, **options: Any) -> bytes:
+        answer = await ask(link, method, *arguments, **options)
+        if method != "DELETE":
+            return answer
+        monkeypatch.undo()
+        await ask(link, "POST", "/topics", msgspec.json.encode({"name": name}))
+        raise ConnectionLost("the answer is lost")
+
+    monkeypatch.setattr(HttpLink, "ask", lose_the_answer)
+    broker.move_time(1)
+    broker.delete_topic(name)
+    assert name in broker.topics()
 
 
 def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.damage import Damage
+from logmq.broker.queues.holds import age_max_ms
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
@@ -299,7 +300,13 @@ class DeadLetters:
     async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
         """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
         letter = await self.lookup.letter_of(JobId(index, offset))
-        return original_of(letter, offset) if letter is not None and _TIME_HEADER in dict(letter.headers) else None
+        if letter is None or _TIME_HEADER not in dict(letter.headers):
+            return None
+        # Each failure makes a new letter, so without this a limited queue could keep the message for ever.
+        message, age_ms = original_of(letter, offset), age_max_ms(self._broker, self._state.group, self._queue.topic())
+        return (
+            message if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms else None
+        )
 
     async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
         """The messages of the first of these jobs, from the topic or else from their dead letters."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from logmq.broker.queues.job_list import NEVER
 from logmq.broker.queues.queue import Queue, QueueContext
@@ -20,14 +20,21 @@ from logmq.model import TopicMetadata
 from logmq.storage.engine import LogStore
 from logmq.turns import Turns, in_turns
 
+if TYPE_CHECKING:
+    from logmq.broker.broker import BrokerCore
+
 _QUEUES_PER_TURN = 500
 
 Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
 """The first offset that each queue needs, by topic, group and partition."""
 
 
-def age_max_ms(topic: TopicMetadata, config: Config) -> int | None:
-    """How old a message can get in a queue whose hold is limited; None if the message may stay for ever."""
+def age_max_ms(broker: BrokerCore, group: str, topic: TopicMetadata) -> int | None:
+    """How old a message can get in a queue; None if it may stay for ever."""
+    return _limited_age_ms(topic, broker.config) if broker.queue_registry.is_limited(group, topic.name) else None
+
+
+def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
     settings = topic.settings
     if config.queue_hold_max_ms is None or not (settings.has_retention or settings.is_compacted):
         return None
@@ -46,10 +53,7 @@ def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]
         problems.append(f"jobs have been ready for over {show_duration(lag_ms)}, which holds compaction back; {advice}")
     elif settings.may_delete and settings.retention_bytes is not None and oldest_ms < now_ms - DAY:
         problems.append(f"jobs have been ready for over a day, so the topic may exceed retention.bytes; {advice}")
-    broker = queue.context.broker
-    age_ms = (
-        age_max_ms(topic, broker.config) if broker.queue_registry.is_limited(queue.state.group, topic.name) else None
-    )
+    age_ms = age_max_ms(queue.context.broker, queue.state.group, topic)
     if age_ms is not None and any(
         jobs.delayed.count and jobs.delayed.highest_value() > now_ms + age_ms
         for jobs in queue.state.partitions.values()
@@ -105,7 +109,7 @@ class Holds:
 
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
         """For each partition, the first offset that is young enough for a limited hold."""
-        age_ms, limits = age_max_ms(topic, self._broker.config), {}
+        age_ms, limits = _limited_age_ms(topic, self._broker.config), {}
         if age_ms is None:
             return {}
         oldest_ms = max(0, self._context.clock.now_ms() - age_ms)

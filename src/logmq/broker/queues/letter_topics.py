@@ -55,7 +55,7 @@ def _with_hash(stem: str, identity: str) -> str:
 
 def settings_for(broker: BrokerCore, group: str, source: TopicMetadata) -> dict[str, str]:
     """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
-    age_ms = age_max_ms(source, broker.config) if broker.queue_registry.is_limited(group, source.name) else None
+    age_ms = age_max_ms(broker, group, source)
     return {
         "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)),
         "cleanup.policy": "delete",

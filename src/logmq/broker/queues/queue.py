@@ -454,10 +454,11 @@ class Queue:
                 self._extend(lock, offsets, ack.duration_ms or lock.duration_ms)
             else:
                 self.give_back(lock, offsets)
+                self._note_ending(lock, offsets, ack.outcome if ack.token else None)
         self.wake()
 
     def _is_repeated(self, ack: Ack) -> bool:
-        """Whether the same RETRY or REJECT has been applied before."""
+        """Whether the same RETRY, REJECT or RETURN has been applied before."""
         endings = (self.state.endings.get((ack.token, offset)) for offset in ack.offsets)
         return all(ending is not None and ending.outcome is ack.outcome for ending in endings)
 

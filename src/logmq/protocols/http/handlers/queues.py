@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from hashlib import sha256
 from itertools import groupby
 from typing import Annotated, Any, Literal
 
@@ -282,26 +283,30 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
 
 async def retry_jobs(request: Request) -> Response:
     """Make delayed or dead jobs ready now, for this group only. A dead job starts again with its first attempt."""
-    ids, states = _chosen(request, await json_of(request, _JOBS_TO_RETRY))
+    ids, states = _chosen(request, body := await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
-    return answer_json(JobCount(await queues.retry(*queue, ids or None, states or NOT_READY, _request_id(request))))
+    return answer_json(
+        JobCount(await queues.retry(*queue, ids or None, states or NOT_READY, _request_id(request, body)))
+    )
 
 
 async def cancel_jobs(request: Request) -> Response:
     """Drop jobs that are not running, for this group only. Their messages and dead letters stay in their topics."""
-    ids, states = _chosen(request, await json_of(request, _JOBS_TO_CANCEL))
+    ids, states = _chosen(request, body := await json_of(request, _JOBS_TO_CANCEL))
     context, queue = context_of(request), queue_of(request)
     async with opening(context.broker, context.security, session_of(request), *queue):
-        count = await context.broker.queues.cancel(*queue, ids or None, states or NOT_RUNNING, _request_id(request))
+        count = await context.broker.queues.cancel(
+            *queue, ids or None, states or NOT_RUNNING, _request_id(request, body)
+        )
     return answer_json(JobCount(count))
 
 
-def _request_id(request: Request) -> str:
-    """The key by which a repeated request is recognized, among those of its user. Raises: InvalidInput."""
+def _request_id(request: Request, body: JobsToRetry | JobsToCancel) -> str:
+    """What a repeated request has in common with the first: its user, its key and its body. Raises: InvalidInput."""
     key = request.headers.get("idempotency-key", "")
     if len(key) > _KEY_SIZE_MAX:
         raise InvalidInput(f"an Idempotency-Key can have at most {_KEY_SIZE_MAX} characters")
-    return key and f"{session_of(request).principal} {key}"
+    return key and sha256(repr((session_of(request).principal, key, body)).encode()).hexdigest()[:32]
 
 
 def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[JobState]]:

@@ -206,13 +206,14 @@ class Admin:
 
 
 async def _identity(link: HttpLink, path: str) -> int:
-    """When a topic was created, 0 for a group or a queue, or else `_MISSING` or `_HIDDEN`. Raises: as `ask`."""
+    """What tells a topic or a queue from its successor; 0 for a group; `_MISSING` or `_HIDDEN`. Raises: as `ask`."""
     try:
-        return int(msgspec.json.decode(await link.ask("GET", path)).get("created_ms", 0))
+        found = msgspec.json.decode(await link.ask("GET", path))
     except (UnknownTopic, UnknownGroup, UnknownQueue):
         return _MISSING
     except ServerError:
         return _HIDDEN
+    return int(found.get("created_ms") or found.get("version", 0))
 
 
 def record_of(topic: str, partition: int, found: records.Record) -> Record[Any]:

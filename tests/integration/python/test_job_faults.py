@@ -212,10 +212,12 @@ def test_repeated_administration_reports_the_true_outcome(
         broker.delete_topic(f"{name}-new")
 
 
-def test_a_repeated_deletion_spares_a_new_topic_of_the_same_name(
-    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("kind", ["topic", "queue"])
+def test_a_repeated_deletion_spares_a_successor_of_the_same_name(
+    broker: Broker, name: str, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    broker.create_topic(name)
+    queue = broker.queue(name, name)
+    queue.create()
     ask = HttpLink.ask
 
     async def lose_the_answer(link: HttpLink, method: str, *arguments: Any, **options: Any) -> bytes:
@@ -223,13 +225,18 @@ def test_a_repeated_deletion_spares_a_new_topic_of_the_same_name(
         if method != "DELETE":
             return answer
         monkeypatch.undo()
-        await ask(link, "POST", "/topics", msgspec.json.encode({"name": name}))
+        if kind == "topic":
+            await ask(link, "POST", "/topics", msgspec.json.encode({"name": name}))
+        await ask(link, "PUT", f"/groups/{name}/queues/{name}")
         raise ConnectionLost("the answer is lost")
 
     monkeypatch.setattr(HttpLink, "ask", lose_the_answer)
     broker.move_time(1)
-    broker.delete_topic(name)
-    assert name in broker.topics()
+    if kind == "topic":
+        broker.delete_topic(name)
+    else:
+        queue.delete()
+    assert queue.info().topic == name
 
 
 def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(

@@ -6,6 +6,7 @@ Real time has to pass in these tests, since the broker asks the kernel whether t
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import shutil
 import signal
@@ -62,6 +63,15 @@ def test_a_job_may_hold_the_gil_but_dies_with_its_process(name: str) -> None:
             assert counts(queue) == (0, 0, 1, 0)
             process.kill()
             until(lambda: counts(queue) == (0, 1, 0, 0))
+
+
+def test_a_job_may_hold_the_gil_of_the_broker_s_own_process(name: str) -> None:
+    """The broker wakes up after the lock time has passed, and finds the worker still connected."""
+    with logmq.Broker() as broker:
+        topic, _ = filled(broker, name, b"a")
+        job = next(topic.jobs(name, lock_time=0.3))
+        ctypes.PyDLL(None).usleep(700_000)
+        job.done()
 
 
 async def take(links: JobLinks, name: str, *, keeps_locks: bool) -> Taken:

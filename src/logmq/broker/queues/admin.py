@@ -78,6 +78,7 @@ def report(served: ServedQueue) -> QueueReport:
         workers=_workers(queue),
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[*queue.problems.values(), *(() if topic is None else problems_of(queue, topic, oldest_ms))],
+        version=queue.state.version,
     )
 
 

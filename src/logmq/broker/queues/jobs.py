@@ -294,3 +294,5 @@ class QueueReport(Struct, frozen=True, array_like=True):
     counters: QueueCounters
     problems: list[str]
     """What an operator should know: lost state or messages, or dead letters that cannot be stored."""
+    version: int = 0
+    """See `QueueState.version`."""

@@ -278,6 +278,13 @@ class Queues:
         errors = await self.coordinators.of(group).acknowledge(group, worker, acks)
         return [None if error is None else failure_of(error) for error in errors]
 
+    def extend_overdue(self, group: str, ack: Ack) -> None:
+        """Extend a lock of a queue here, even if its time has passed since the event loop last ran.
+
+        Raises: NotCoordinator, CoordinatorLoading, and the errors that `acknowledge` returns.
+        """
+        self.coordinators.of(group).find(group, ack.topic).queue.acknowledge("", ack)
+
     async def release_worker(
         self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None = None
     ) -> None:

@@ -120,15 +120,19 @@ class KeptLocks:
     def _on_timer(self, id: _LockId) -> None:
         kept = self._locks[id]
         kept.timer = asyncio.get_running_loop().call_later(kept.lock_ms / 6000, self._on_timer, id)
-        if _is_answering(kept.context.socket, kept.lock_ms):
+        if not _is_answering(kept.context.socket, kept.lock_ms):
+            return
+        try:  # at once, before the queue's own timer: a broker in the worker's process has waited for the GIL too
+            require_work(kept.context.access, id.group, [id.topic])
+            kept.context.broker.queues.extend_overdue(id.group, _extension(id, kept, sorted(kept.offsets)))
+        except LogMQError:
             task = asyncio.create_task(self._renew(id, kept, [sorted(kept.offsets)]))
             self._renewing.add(task)
             task.add_done_callback(self._renewing.discard)
 
     async def _renew(self, id: _LockId, kept: _Kept, parts: list[list[int]]) -> None:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are then tried singly."""
-        duration_ms = max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3)
-        acks = [Ack(id.topic, id.partition, part, Outcome.EXTEND, id.token, duration_ms) for part in parts]
+        acks = [_extension(id, kept, part) for part in parts]
         with suppress(LogMQError):  # the next timer tries again
             require_work(kept.context.access, id.group, [id.topic])
             errors = await kept.context.broker.queues.acknowledge(id.group, "", acks)
@@ -139,6 +143,10 @@ class KeptLocks:
                     self._forget(id, part)
                 else:
                     await self._renew(id, kept, [[offset] for offset in part])
+
+
+def _extension(id: _LockId, kept: _Kept, offsets: list[int]) -> Ack:
+    return Ack(id.topic, id.partition, offsets, Outcome.EXTEND, id.token, max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3))
 
 
 _KEPT: WeakKeyDictionary[BrokerCore, KeptLocks] = WeakKeyDictionary()

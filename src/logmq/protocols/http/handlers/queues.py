@@ -94,11 +94,15 @@ class CountersAnswer(msgspec.Struct, frozen=True):
 
 
 class QueueAnswer(QueueLine, frozen=True):
-    """A queue, as in a list, with its partitions, workers and counters."""
+    """A queue, as in a list, with its partitions, workers and counters.
+
+    `version` grows when the queue is created again or its offsets are set.
+    """
 
     partitions: list[QueuePartition]
     workers: list[WorkerAnswer]
     counters: CountersAnswer
+    version: int
 
 
 class QueuesAnswer(msgspec.Struct, frozen=True):
@@ -238,6 +242,7 @@ def _answer(report: QueueReport) -> QueueAnswer:
         partitions=[QueuePartition(one.partition, one.start_offset, one.unfinished) for one in report.partitions],
         workers=[WorkerAnswer(one.name, one.running, one.since_ms) for one in report.workers],
         counters=CountersAnswer(*[getattr(report.counters, name) for name in CountersAnswer.__struct_fields__]),
+        version=report.version,
     )
 
 

@@ -161,7 +161,7 @@ def many(broker: Broker, count: int) -> None:
     for topic in topics:
         broker.call("POST", "/topics", {"name": topic, "settings": {"retention.ms": "1d"}})
     paths = [f"/groups/g{number}/queues/{topic}" for number in range(_GROUP_COUNT) for topic in topics]
-    broker.step(f"create {len(paths):,} queues", lambda: [broker.call("PUT", path) for path in paths])
+    broker.step(f"create {len(paths):,} queues", lambda: [broker.call("POST", f"{path}/take") for path in paths])
     job = {"records": [{"value": "job"}]}
     broker.step("send a job to each", lambda: [broker.call("POST", f"/topics/{one}/records", job) for one in topics])
     for path in ("/metrics", "/metrics", "/queues", "/groups"):

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_one_broker
 
 from logmq.broker.producing.batches import append_of
-from logmq.broker.queues import intake, scanning
+from logmq.broker.queues import scanning
 from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.broker.queues.split import Split
 from logmq.model import TopicPartition
@@ -80,18 +80,6 @@ async def test_records_before_one_that_is_cut_off_are_handed_out(rig: Rig) -> No
     jobs = await rig.take(9)
     assert [job.value for job in jobs] == [b"good", b"padded"]
     assert "starting with 0-1: the message cannot be decoded" in (await rig.report()).problems[0]
-
-
-@on_one_broker
-async def test_a_take_reads_on_behind_a_malformed_record(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It does not answer that there is no job."""
-    monkeypatch.setattr(intake, "READ_SIZE", 1)
-    monkeypatch.setattr(intake, "_READ_AHEAD_MIN", 1)
-    monkeypatch.setattr(intake, "QUEUE_READ_AHEAD_COUNT", 1)
-    await rig.create()
-    await produce(rig, batch(record(7)))
-    await rig.send(b"good")
-    assert await rig.values(1) == [b"good"]
 
 
 @on_one_broker

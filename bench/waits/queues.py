@@ -10,7 +10,9 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -29,6 +31,7 @@ _TIMEOUT_S = 600.0
 _QUEUE = "/groups/g/queues/jobs"
 _HOUR_MS = 3_600_000
 _GROUP_COUNT = 100
+_CLIENT_COUNT = 8
 
 
 class Broker:
@@ -161,11 +164,13 @@ def many(broker: Broker, count: int) -> None:
     for topic in topics:
         broker.call("POST", "/topics", {"name": topic, "settings": {"retention.ms": "1d"}})
     paths = [f"/groups/g{number}/queues/{topic}" for number in range(_GROUP_COUNT) for topic in topics]
-    broker.step(f"create {len(paths):,} queues", lambda: [broker.call("POST", f"{path}/take") for path in paths])
+    with ThreadPoolExecutor(_CLIENT_COUNT) as clients:
+        creating = [f"{path}/take" for path in paths]
+        broker.step(f"create {len(paths):,} queues", lambda: list(clients.map(partial(broker.call, "POST"), creating)))
     job = {"records": [{"value": "job"}]}
     broker.step("send a job to each", lambda: [broker.call("POST", f"/topics/{one}/records", job) for one in topics])
     for path in ("/metrics", "/metrics", "/queues", "/groups"):
-        broker.step(f"GET {path}", lambda path=path: broker.call("GET", path))  # type: ignore[misc]
+        broker.step(f"GET {path}", partial(broker.call, "GET", path))
     broker.restart()
     broker.step("the first seconds after a restart", lambda: (broker.call("GET", paths[0]), time.sleep(3)))
 

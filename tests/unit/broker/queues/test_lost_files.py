@@ -58,6 +58,17 @@ async def recreate(rig: Rig, format: Format = Format.BATCH) -> None:
 # -- Meta is lost or older ---------------------------------------------------------------------------------------------
 
 
+@on_one_broker
+async def test_an_empty_dead_letter_topic_takes_letters_after_only_its_log_was_left(rig: SingleRig) -> None:
+    """An empty file does not tell its format, so the first message decides."""
+    await rig.create()
+    await rig.create(DEAD)
+    await rig.restart_on(logs_alone(await rig.files()))
+    await rig.broker.topics.conversions.prepare_for_keys(TOPIC)
+    await bury(rig, b"a")
+    assert [letter.value for letter in await rig.read()] == [b"a"]
+
+
 @both_formats
 @on_one_broker
 async def test_the_logs_alone_keep_every_job(rig: SingleRig, format: Format) -> None:

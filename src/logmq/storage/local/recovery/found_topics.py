@@ -40,6 +40,7 @@ class _Found(Struct):
     name: str = ""
     """Empty if only the shortened names of its files are left."""
     logs: list[str] = field(default_factory=list)
+    is_empty: bool = True
     log_ids: dict[int, int] = field(default_factory=dict)
     """By partition; 0 where no index says it."""
 
@@ -89,7 +90,8 @@ async def _add(
     """Enter a topic with the ids that its logs had, so that it still fits when the old `meta.sqlite` is put back."""
     log_ids = tuple([found.log_ids.get(index, 0) for index in range(max(found.log_ids) + 1)])
     if 0 in log_ids or len({*log_ids}) < len(log_ids) or taken.intersection(log_ids):
-        return await meta.create_topic(found.name, format, len(log_ids), {}, is_found=True)
+        is_open = found.is_empty and format is Format.PLAIN and found.name not in INTERNAL_TOPICS  # to any format
+        return await meta.create_topic(found.name, None if is_open else format, len(log_ids), {}, is_found=True)
     settings = topic_settings(config, {})
     return await meta.import_topic(TopicMetadata(found.name, format, log_ids, {}, settings, now_ms, is_found=True))
 
@@ -114,7 +116,8 @@ def _converted_since(files: Files, topics: Iterable[TopicMetadata]) -> list[Topi
 def _unknown_topics(files: Files, known: Iterable[TopicMetadata]) -> list[_Found]:
     stored = {stored_partition(partition).topic for topic in known for partition in topic.partitions()[:1]}
     found: dict[str, _Found] = {}
-    for name in sorted(name for name in files.sizes() if _START.split(name, 1)[0] not in stored):
+    sizes = files.sizes()
+    for name in sorted(name for name in sizes if _START.split(name, 1)[0] not in stored):
         parsed = parse_segment(name)
         if parsed is None or parsed.kind == "torn" or parsed.stored.topic in stored:
             continue
@@ -122,6 +125,7 @@ def _unknown_topics(files: Files, known: Iterable[TopicMetadata]) -> list[_Found
         one.name = one.name or topic_of(name)
         if parsed.kind == "log":
             one.logs.append(name)
+            one.is_empty &= not sizes[name]
             one.log_ids.setdefault(parsed.stored.index, 0)
         else:
             _note_id(files, one, parsed, name)

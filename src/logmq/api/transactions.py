@@ -7,6 +7,7 @@ round trips, however long the block takes, and a block that raises has nothing t
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -28,11 +29,14 @@ from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedO
 from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
 
+_log = logging.getLogger("logmq.client")
+
 _ID_PREFIX = "logmq-client-"
 _TIMEOUT_MIN_MS = 10_000
 _ABORT_S = 3.0
 """A transaction that cannot be aborted in this time is aborted by the broker when it times out."""
 _REFUSALS_OF_A_MESSAGE = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
+_OF_THE_SYSTEM = (LogMQError, ConnectionError, TimeoutError, MemoryError)
 _PLAIN_TOPIC = re.compile(r"topic \S+ is plain")
 """A plain topic refuses every transaction, but Kafka's only code for that is INVALID_RECORD."""
 
@@ -117,6 +121,8 @@ class Draft:
             is_alone &= span.end != cursor.batch_end  # the last message of a batch stands for all of it
             if is_suspect and not is_alone:
                 span.feed.deliver_singly(cursor)
+            elif is_suspect:
+                _log.warning("if its loop goes on, the message at offset %d is skipped after %r", span.first, error)
             span.feed.transaction_ended(self, cursor, None, rewind=not (is_suspect and is_alone))
 
 
@@ -124,7 +130,7 @@ def _may_be_caused_by_a_message(error: BaseException) -> bool:
     """Whether the same transaction with other messages might succeed, unlike after a missing right or an outage."""
     if isinstance(error, ServerError):
         return error.code in _REFUSALS_OF_A_MESSAGE and not _PLAIN_TOPIC.match(error.reason)
-    return isinstance(error, DecodeError) or (isinstance(error, Exception) and not isinstance(error, LogMQError))
+    return isinstance(error, DecodeError) or (isinstance(error, Exception) and not isinstance(error, _OF_THE_SYSTEM))
 
 
 class TransactionRunner:

@@ -454,7 +454,7 @@ def test_a_loop_with_transactions_processes_each_message_once(log, name) -> None
     assert values(target.read()) == [0, 2, 4, 6, 8, 10]
 
 
-@pytest.mark.parametrize("cause", ["the broker", "the block"])
+@pytest.mark.parametrize("cause", ["the broker", "the block", "a database"])
 def test_a_transaction_that_no_message_has_failed_is_repeated(broker, log, name, cause) -> None:
     """The loop catches the error and goes on, and gets the same message until the cause is fixed."""
     source, target, seen = numbers(log, name, 2), log.topic(f"{name}-plain"), []
@@ -464,8 +464,10 @@ def test_a_transaction_that_no_message_has_failed_is_repeated(broker, log, name,
             seen.append(message.value)
             if len(seen) == 3:
                 log.convert_topic(target.name)
-            with suppress(logmq.LogMQError), log.transaction() as transaction:
+            with suppress(logmq.LogMQError, ConnectionError), log.transaction() as transaction:
                 transaction.consumed(message)
+                if cause == "a database" and len(seen) < 3:
+                    raise ConnectionRefusedError
                 if cause == "the block" and len(seen) < 3:
                     log.describe_topic(f"{name}-missing")
                 transaction.send(target, b"%d" % message.value)

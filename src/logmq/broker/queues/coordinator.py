@@ -142,9 +142,9 @@ class QueueCoordinator:
         served.queue.topic()
         return served
 
-    def of_group(self, group: str) -> list[ServedQueue]:
-        """The queues of a group, in the order of their topics."""
-        keys = [(group, topic) for topic in sorted(self._registry.of_group(group))]
+    def of_group(self, group: str, topic: str | None = None) -> list[ServedQueue]:
+        """The queues of a group in the order of their topics, or only the one for `topic`."""
+        keys = [(group, one) for one in sorted([one for one in self._registry.of_group(group) if topic in (None, one)])]
         return [self._queues[key] for key in keys if key in self._queues]
 
     async def open(self, group: str, topic: str, *, is_kafka: bool) -> ServedQueue:
@@ -257,7 +257,7 @@ class QueueCoordinator:
     async def delete(self, group: str, topic: str | None) -> None:
         """Delete one queue of a group, or all. Durability: when it returns. Raises: GroupHasMembers, Unavailable."""
         async with self._changing:
-            chosen = [served for served in self.of_group(group) if topic in (None, served.queue.state.topic)]
+            chosen = self.of_group(group, topic)
             if topic is not None and not chosen:
                 chosen = [self.find(group, topic)]
             for served in chosen:

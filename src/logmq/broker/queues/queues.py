@@ -66,6 +66,7 @@ _TIDY_INTERVAL_S = 1.0
 _WAIT_SLICE_MS = 10_000
 """A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
 _STOP_TIME_MAX_S = 2.0
+_REPORTS_PER_TURN = 10
 
 
 class Queues:
@@ -302,18 +303,18 @@ class Queues:
 
     # -- looking at queues -------------------------------------------------------------------------------------------
 
-    async def reports(self, group: str) -> list[QueueReport]:
-        """The queues of a group, in the order of their topics; empty if it has none."""
+    async def reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
+        """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none."""
         try:
             await self._check_exists(group)
         except UnknownGroup:
             return []
-        return await self._reports(group)
+        return [one for one in await self._reports(group, topic) if topic in {None, one.topic}]  # for older brokers
 
     @routed("queues.reports")
-    async def _reports(self, group: str) -> list[QueueReport]:
+    async def _reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
         reports = []
-        for one in self.coordinators.of(group).of_group(group):
+        async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):
                 await admin.bring_up_to_date(one)
                 reports.append(admin.report(one))

@@ -201,9 +201,8 @@ async def list_queues_of_group(request: Request) -> Response:
 async def describe_queue(request: Request) -> Response:
     """Describe a queue with its counts, partitions and workers."""
     broker, (group, topic) = context_of(request).broker, queue_of(request)
-    for report in await broker.queues.reports(group):
-        if report.topic == topic:
-            return answer_json(_answer(report))
+    if reports := await broker.queues.reports(group, topic):
+        return answer_json(_answer(reports[0]))
     broker.topics.get(topic)
     raise UnknownQueue(group, topic)
 

@@ -6,7 +6,9 @@ handlers may still use the broker. These do not keep the process alive, so their
 
 from __future__ import annotations
 
+import _thread
 import queue
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
@@ -16,6 +18,25 @@ from typing import Any, ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+def gevent_monkey() -> Any:
+    """gevent's module `monkey`, if it has replaced threads with greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey if monkey is not None and monkey.is_module_patched("threading") else None
+
+
+def unpatched(name: str) -> Any:
+    """A function of the module `_thread` that works on real threads, also under gevent."""
+    monkey = gevent_monkey()
+    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
+
+
+def refuse_eventlet() -> None:
+    """Raise RuntimeError if eventlet has replaced threads, since the client's event loop would block all of them."""
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher is not None and patcher.is_monkey_patched("thread"):
+        raise RuntimeError("LogMQ does not work under eventlet's monkey patching; use gevent, threads or asyncio")
 
 
 class ThreadPool(Executor):

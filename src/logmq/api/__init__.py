@@ -7,8 +7,8 @@ loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md 
     asynchronous.py                 their twins for asyncio
     blocking_jobs.py                the public classes for work queues; asynchronous_jobs.py has their twins
     handles.py, job_handles.py      what both do in the caller's thread or task
-    runner.py                       the thread of the blocking classes; log_relay.py keeps logging handlers off it
-    process.py                      gevent, eventlet, and the exit of multiprocessing's children
+    runner.py                       the thread of the blocking classes
+    process.py                      the exit of multiprocessing's children
     session.py                      what a client has open
     transactions.py, admin.py       transactions; topics, groups and key lookup
     workers.py, worker.py           taking and acknowledging jobs; locks.py renews their locks

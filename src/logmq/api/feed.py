@@ -12,7 +12,6 @@ asks where the epoch ended. If that is before a cursor, the broker has lost reco
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, nullcontext
@@ -32,8 +31,9 @@ from logmq.client.errors import ServerError
 from logmq.client.records import offset_at
 from logmq.errors import LogMQError, OffsetOutOfRange, UnknownTopic
 from logmq.limits import MIB
+from logmq.log_relay import logger
 
-_log = logging.getLogger("logmq.client")
+_log = logger("logmq.client")
 
 _FETCH_SIZE = MIB
 _FETCH_WAIT_S = 0.5

@@ -8,7 +8,6 @@ released. A rebalance therefore delivers nothing twice.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping
 from itertools import count
 from typing import Any
@@ -20,8 +19,9 @@ from logmq.api.kafka.retry import Retry
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.errors import PartitionLost
 from logmq.errors import LogMQError
+from logmq.log_relay import logger
 
-_log = logging.getLogger("logmq.client")
+_log = logger("logmq.client")
 
 _COMMIT_INTERVAL_S = 0.5
 _LEAVE_S = 3.0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -21,12 +20,13 @@ from logmq.broker.queues.jobs import Outcome, check_worker
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_REASON_SIZE_MAX, JOBS_TAKEN_MAX
+from logmq.log_relay import logger
 from logmq.records import frames
 
 T_co = TypeVar("T_co", covariant=True)
 J = TypeVar("J", bound="HeldJob[Any]")
 
-_log = logging.getLogger("logmq.jobs")
+_log = logger("logmq.jobs")
 
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"

@@ -8,7 +8,6 @@ all; then the broker renews the locks (`protocols/kafka/kept_locks.py`).
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import closing
 from typing import TYPE_CHECKING
 
@@ -20,12 +19,13 @@ from logmq.broker.queues.jobs import Ack, Outcome
 from logmq.client.errors import refusal_of
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX
+from logmq.log_relay import logger
 from logmq.protocols.kafka.job_messages import JobsRequest
 
 if TYPE_CHECKING:
     from logmq.api.worker import Hold, JobWorker
 
-_log = logging.getLogger("logmq.jobs")
+_log = logger("logmq.jobs")
 
 _RENEWALS_PER_LOCK = 3
 _RETRY_S = 0.25

@@ -1,12 +1,11 @@
-"""The process around a blocking client: whether its threads are real ones, and how it ends."""
+"""Closes the blocking clients of a child of multiprocessing when it ends."""
 
 from __future__ import annotations
 
-import _thread
 import sys
 import threading
 from contextlib import ExitStack
-from typing import Any, Protocol
+from typing import Protocol
 from weakref import WeakSet
 
 _WAITER = "logmq-exit-clients"
@@ -22,25 +21,6 @@ class Closing(Protocol):
 
 
 _OPEN: WeakSet[Closing] = WeakSet()
-
-
-def gevent_monkey() -> Any:
-    """gevent's module `monkey`, if it has replaced threads with greenlets."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey if monkey is not None and monkey.is_module_patched("threading") else None
-
-
-def unpatched(name: str) -> Any:
-    """A function of the module `_thread` that works on real threads, also under gevent."""
-    monkey = gevent_monkey()
-    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
-
-
-def refuse_eventlet() -> None:
-    """Raise RuntimeError if eventlet has replaced threads, since the client's event loop would block all of them."""
-    patcher = sys.modules.get("eventlet.patcher")
-    if patcher is not None and patcher.is_monkey_patched("thread"):
-        raise RuntimeError("LogMQ does not work under eventlet's monkey patching; use gevent, threads or asyncio")
 
 
 def close_with_child(client: Closing) -> None:

@@ -16,11 +16,12 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Any, Protocol, TypeVar
 
-from logmq.api.log_relay import relayed_logging
-from logmq.api.process import close_with_child, gevent_monkey, refuse_eventlet, unpatched
+from logmq.api.process import close_with_child
 from logmq.api.session import ClientSession
 from logmq.client.errors import ClientClosed
+from logmq.log_relay import relayed_logging
 from logmq.server.loops import new_loop
+from logmq.threads import gevent_monkey, refuse_eventlet, unpatched
 
 T = TypeVar("T")
 

@@ -7,7 +7,6 @@ round trips, however long the block takes, and a block that raises has nothing t
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -28,8 +27,9 @@ from logmq.api.values import Outgoing, ValueCodec
 from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
 from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
+from logmq.log_relay import logger
 
-_log = logging.getLogger("logmq.client")
+_log = logger("logmq.client")
 
 _ID_PREFIX = "logmq-client-"
 _TIMEOUT_MIN_MS = 10_000

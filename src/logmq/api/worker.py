@@ -9,7 +9,6 @@ has answered them.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from math import ceil
@@ -26,12 +25,13 @@ from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, records_o
 from logmq.client.errors import TimedOut, refusal_of
 from logmq.errors import JobFinished, LogMQError, UnknownTopic
 from logmq.limits import UNANSWERED_TAKES_MAX
+from logmq.log_relay import logger
 from logmq.peers.failures import EncodedError
 from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.records import batches
 from logmq.records.records import BatchRecord
 
-_log = logging.getLogger("logmq.jobs")
+_log = logger("logmq.jobs")
 
 _POLL_S = 10.0
 """The longest wait in one request, so that a broker that has gone silent is noticed."""

@@ -7,7 +7,6 @@ converted, also after a restart, and whether or not the client still waits. stor
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from logmq.errors import Damaged, InternalTopic, LogMQError, NotLeader, Throttled, UnknownPartition, UnknownTopic
 from logmq.limits import MIB
+from logmq.log_relay import logger
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.storage.conversion import CopySpec, check_copies, copy_logs, copy_specs
 from logmq.storage.engine import LogStore, Meta, RecordStore
@@ -22,7 +22,7 @@ from logmq.storage.engine import LogStore, Meta, RecordStore
 if TYPE_CHECKING:
     from logmq.broker.topics import Topics
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _REST_SIZE = 1 * MIB
 _PASSES_MAX = 8

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from queue import Empty
-from typing import Any
+from typing import Any, TypeVar
 
 from celery import states
 from celery.backends.base import KeyValueStoreBackend
@@ -20,14 +20,17 @@ from kombu.utils.functional import maybe_list
 import logmq
 import logmq.celery.worker
 from logmq.celery.chords import Chord
-from logmq.celery.errors import ConnectionFailed, kombu_error, translating_errors
+from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once, kombu_error, translating_errors
 from logmq.celery.namespace import Namespace, Url, end_offsets
 from logmq.celery.publishing import deduplicating
 from logmq.celery.revocations import end_revocation
 from logmq.celery.waiting import Arrivals, ResultWatcher
 from logmq.config.quantities import parse_duration
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+_log = logger(__name__)
 
 _EXPIRES = "expires"
 """The header with the time at which a result expires, in milliseconds since 1970."""
@@ -159,7 +162,8 @@ class Backend(KeyValueStoreBackend):
         """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         pending = {self.get_key_for_task(id): id for id in task_ids}
-        with self._namespace.shared(ResultWatcher).watch(list(pending), self._end_offsets) as arrivals:
+        find_ends = partial(_by_deadline, deadline_s, self._end_offsets)
+        with self._namespace.shared(ResultWatcher).watch(list(pending), find_ends) as arrivals:
             for record in self._records(pending, arrivals, deadline_s, interval or 0.5, on_interval):
                 key, meta = record.raw_key or b"", self.decode_result(record.value)
                 if on_message is not None:
@@ -190,7 +194,8 @@ class Backend(KeyValueStoreBackend):
                 continue
             if unread:
                 key = unread.pop()
-                if key in pending and (record := self._look_up(key)) and not _is_same(record, newest.get(key)):
+                record = _by_deadline(deadline_s, partial(self._look_up, key)) if key in pending else None
+                if record is not None and not _is_same(record, newest.get(key)):
                     newest[key] = record
                     yield record
                 continue
@@ -268,6 +273,21 @@ class Backend(KeyValueStoreBackend):
                 raise ChordError(f"Dependency {task_id} raised {cause!r}") from cause
             values.append(value)
         return values
+
+
+def _by_deadline(deadline_s: float, call: Callable[[], T]) -> T:
+    """Make a call, but wait for a broker that is down only until the deadline. Raises: TimeoutError."""
+    while deadline_s < math.inf:
+        try:
+            with failing_at_once():
+                return call()
+        except ConnectionFailed as error:
+            if not isinstance(error.__cause__, logmq.TimedOut):
+                raise
+            if (left_s := deadline_s - time.monotonic()) <= 0:
+                raise TimeoutError(f"The operation timed out: {error}") from error
+        time.sleep(min(left_s, RETRY_PAUSE_S / 4))
+    return call()
 
 
 def _next_arrival(arrivals: Arrivals, wait_s: float) -> logmq.Record[bytes] | None:

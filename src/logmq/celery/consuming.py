@@ -6,7 +6,6 @@ ones. Locks outlive a restart of the broker, so the thread just tries again.
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -28,8 +27,9 @@ from logmq.celery.following import start_thread
 from logmq.celery.messages import has_expired, incoming, start_now
 from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace
 from logmq.celery.revocations import Revocations, Verdict
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _DUE = "logmq-job-due"
 _READY_MAX = 1000

@@ -6,7 +6,6 @@ renew the lease; messages that arrive through an exchange do not. Any process th
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -20,8 +19,9 @@ from logmq.celery.bindings import Bindings
 from logmq.celery.durable import DurableQueues
 from logmq.celery.following import start_thread
 from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace, end_offsets
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _SETTINGS = {"cleanup.policy": "compact", "segment.bytes": "64KiB"}
 _SLACK = 0.25

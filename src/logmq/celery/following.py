@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable
@@ -10,8 +9,9 @@ from typing import Protocol
 
 import logmq
 from logmq.celery.errors import RETRY_PAUSE_S
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class Listener(Protocol):

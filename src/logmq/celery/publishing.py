@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import atexit
 import hashlib
-import logging
 import threading
 from collections import deque
 from contextlib import AbstractContextManager, ExitStack
@@ -20,8 +19,9 @@ from logmq.celery.messages import Outgoing
 from logmq.celery.namespace import Namespace
 from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _TRANSIENT_MAX = 10_000
 """Transient messages that may wait to be sent. Beyond that the oldest are dropped."""

@@ -8,7 +8,6 @@ again: the record is replaced by one whose header `revoked` has the time of the 
 from __future__ import annotations
 
 import enum
-import logging
 import zlib
 from typing import Any
 
@@ -20,8 +19,9 @@ from logmq.celery.celery_state import worker_state
 from logmq.celery.following import Follower
 from logmq.celery.messages import Outgoing
 from logmq.celery.namespace import Namespace, end_offsets
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _SETTINGS = {"cleanup.policy": "compact,delete", "retention.ms": "400d"}
 _REVOKED = "revoked"

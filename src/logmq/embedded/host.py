@@ -23,10 +23,12 @@ from logmq.embedded.dates import with_arrival_dates
 from logmq.embedded.forks import Held, identity_of, release_in_children
 from logmq.embedded.loop import has_greenlets
 from logmq.errors import DirectoryInUse, LogMQError
+from logmq.log_relay import relay_broker_logging
 from logmq.server.descriptors import descriptor_limit, with_connections_that_fit
 from logmq.server.host import Started
 from logmq.server.server import Server
 from logmq.storage.engine import LogStore
+from logmq.threads import refuse_eventlet
 
 if TYPE_CHECKING:
     from logmq.embedded.direct import Direct
@@ -111,6 +113,9 @@ class BrokerThread:
         `owner` is what the program closes it with. If the program drops that, the broker continues to run until the
         program ends or opens the directory again.
         """
+        refuse_eventlet()
+        if not has_greenlets():
+            relay_broker_logging()
         _stop_abandoned(config.data_dir)
         self.directory = config.data_dir.absolute()
         self._host = host

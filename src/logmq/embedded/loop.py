@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import selectors
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor
@@ -14,7 +13,7 @@ from importlib import import_module
 from typing import Any
 
 from logmq.clock import monotonic
-from logmq.threads import ThreadPool
+from logmq.threads import ThreadPool, gevent_monkey
 
 
 class _OwnThreads:
@@ -36,8 +35,7 @@ class _OwnThreads:
 
 def has_greenlets() -> bool:
     """Whether gevent has made threads greenlets, so that the broker shares the program's thread."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
+    return gevent_monkey() is not None
 
 
 class _SharedThread(selectors.SelectSelector):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING
 from logmq.clock import Clock
 from logmq.config.payload_encoding import PayloadEncoding
 from logmq.limits import DECODING_THREADS_MAX
+from logmq.log_relay import logger
 from logmq.payloads.avro import AvroSchema
 from logmq.payloads.budget import DecodingBudget
 from logmq.payloads.fields import DecodedPayload, Fingerprint, Payload, SchemaKey, decode, key_of, shows_more, value_of
@@ -23,7 +23,7 @@ from logmq.turns import in_thread
 if TYPE_CHECKING:
     from logmq.payloads.registry import Registry
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _SCHEMAS_AT_ONCE_MAX = 100
 """Schemas that the records of one answer may need: each may take requests to the registry."""

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Any, NamedTuple, Protocol
 
 from logmq.clock import Clock
 from logmq.limits import REGISTRY_FAILURE_KEPT_S, SCHEMAS_KEPT_MAX
+from logmq.log_relay import logger
 from logmq.payloads.budget import DecodingBudget, UndecodablePayload
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 UNEXPECTED = "an internal error occurred; see the broker's log"
 """The reason for what no code foresaw: one record or schema must not spoil a whole page."""

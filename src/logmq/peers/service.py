@@ -7,7 +7,6 @@ waits does not block the others. While too many requests or bytes are in progres
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
@@ -16,13 +15,14 @@ import msgspec
 
 from logmq.errors import LogMQError, PeerUnreachable, RequestError
 from logmq.limits import PEER_REQUESTS_MAX, PEER_UNDER_WAY_SIZE_MAX
+from logmq.log_relay import logger
 from logmq.model import Octets
 from logmq.peers.failures import failure_of
 from logmq.peers.handshake import PeerIdentity, server_handshake
 from logmq.peers.link import Procedure, decoder
 from logmq.peers.wire import CANCEL, ERROR, OK, BadPeer, PeerFrame, frame_of, read_frame
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 Q = TypeVar("Q")
 A = TypeVar("A")

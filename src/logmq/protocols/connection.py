@@ -16,7 +16,6 @@ Closing a socket with unread input resets the connection, and the client loses a
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from enum import Enum, auto
 from math import inf
@@ -24,9 +23,10 @@ from typing import Any, cast
 
 from logmq.config import Config
 from logmq.limits import LOGIN_TIME_MAX_S
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _CHECK_INTERVAL_S = 5.0
 """The longest time between two checks of the deadlines, unless a quarter of a timeout is shorter."""

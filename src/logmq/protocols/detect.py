@@ -14,16 +14,16 @@ before they need them.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping
 from enum import StrEnum
 from typing import cast
 
+from logmq.log_relay import logger
 from logmq.peers import MAGIC
 from logmq.protocols import refusals
 from logmq.protocols.client_identity import client_name
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class WireProtocol(StrEnum):

@@ -9,7 +9,6 @@ a certain rate they are counted, and an occasional line reports how many there w
 
 from __future__ import annotations
 
-import logging
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -18,11 +17,12 @@ from msgspec import Struct
 
 from logmq.clock import Clock
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE, AUDIT_SUMMARY_INTERVAL_S
+from logmq.log_relay import logger
 from logmq.metrics import AuditMetrics
 from logmq.security.principals import Principal
 from logmq.security.tokens import without_tokens
 
-_log = logging.getLogger("logmq.audit")
+_log = logger("logmq.audit")
 _SHOWN_SIZE_MAX = 256
 """Characters of a name or reason, since clients can make them up."""
 

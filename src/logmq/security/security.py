@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,6 +11,7 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import DiskFull, LogMQError
 from logmq.limits import SECURITY_RELOAD_INTERVAL_S
+from logmq.log_relay import logger
 from logmq.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
 from logmq.security.access import ALL, NOTHING, Access, Operation, ResourceType, RuledAccess
 from logmq.security.access_rules import AccessRules, Authorizer
@@ -28,7 +28,7 @@ from logmq.security.tokens import Tokens
 from logmq.security.users import Users
 from logmq.storage.engine import Meta
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _SECRETS = "secret"
 _DECOYS = "decoys"

@@ -7,17 +7,17 @@ imported when the first client connects, which waits in the listening socket's b
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
+from logmq.log_relay import logger
 from logmq.server.sockets import readable
 
 if TYPE_CHECKING:
     from logmq.server.reception import Reception
 
-_log = logging.getLogger("logmq.server")
+_log = logger("logmq.server")
 
 
 class Clients:

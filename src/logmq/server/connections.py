@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -16,6 +15,7 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import REFUSED_COUNT_MAX
 from logmq.loading import import_unfrozen, import_without_hypothesis, loading
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import own_address, session_of
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector, WireProtocol
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from logmq.protocols.kafka.connection import KafkaConnection
     from logmq.protocols.kafka.context import KafkaContext
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _LAST_ANSWERS_S = 0.2
 """Time to write the error responses to requests that timed out while draining."""

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from logmq.config import Config
 from logmq.limits import DESCRIPTOR_RESERVE
+from logmq.log_relay import logger
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 _OTHERS = 32

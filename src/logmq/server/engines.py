@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from typing import Any, TypeVar
@@ -11,13 +10,14 @@ from typing import Any, TypeVar
 from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
 from logmq.errors import InvalidConfig
+from logmq.log_relay import logger
 from logmq.server.descriptors import descriptors_for_files
 from logmq.storage.engine import Engine, LogStore, Meta
 from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
 
-_log = logging.getLogger("logmq.server")
+_log = logger("logmq.server")
 
 EXIT_SYNC_FAILED = 74
 """EX_IOERR of sysexits.h: the disk failed. A restart alone will not help, so a supervisor should not retry."""
@@ -140,7 +140,7 @@ async def unless_stopped(opening: Coroutine[Any, Any, T], stopping: asyncio.Even
 
 # -- background work ---------------------------------------------------------------------------------------------------
 
-_maintenance_log = logging.getLogger("logmq.server.maintenance")
+_maintenance_log = logger("logmq.server.maintenance")
 
 _INTERVAL_S = 1.0
 _INTERVAL_MAX_S = 60.0

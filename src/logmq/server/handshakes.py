@@ -10,12 +10,13 @@ import logging
 import socket
 
 from logmq.limits import TLS_CLOSE_TIME_MAX_S, TLS_HANDSHAKE_TIME_MAX_S, TLS_HANDSHAKES_MAX
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name, principal_of
 from logmq.protocols.detect import TLS_FIRST_BYTE
 from logmq.server.sockets import readable
 from logmq.server.tls import TlsContext
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class Handshakes:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import logging
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
 from logmq.limits import REFUSED_SILENCE_MAX_S
+from logmq.log_relay import logger
 from logmq.server.handshakes import peek
 from logmq.server.refusal import RefusingProtocol
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _ACCEPTS_PER_ITERATION = 128
 _PAUSE_S = 1.0

@@ -12,7 +12,6 @@ stop    in a cluster, hand over what it leads -> accept no more connections
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 import time
 from contextlib import AsyncExitStack
@@ -21,6 +20,7 @@ from typing import TYPE_CHECKING
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config
 from logmq.loading import loading
+from logmq.log_relay import logger
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
 from logmq.server.engines import lock_directory, maintain, open_engine
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from logmq.server.reception import Reception
     from logmq.server.tls import TlsContext
 
-_log = logging.getLogger("logmq.server")
+_log = logger("logmq.server")
 
 EXIT_OK = 0
 

@@ -7,7 +7,6 @@ says so: a renewal writes two files, which do not match in between.
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 import ssl
 import time
@@ -20,9 +19,10 @@ from msgspec import Struct
 from logmq.config import Config
 from logmq.errors import InvalidConfig, StartupError
 from logmq.limits import TLS_CHECK_INTERVAL_S, TLS_EXPIRY_WARNING_S
+from logmq.log_relay import logger
 from logmq.metrics import TlsMetrics
 
-_log = logging.getLogger("logmq.server")
+_log = logger("logmq.server")
 
 
 class TlsFiles(Struct, frozen=True):

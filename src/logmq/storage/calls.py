@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 from logmq.errors import LogMQError
+from logmq.log_relay import logger
 from logmq.storage.engine import Append, Appended, AppendResult, RecordStore
 from logmq.storage.waiters import set_outcome
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class AppendCall:

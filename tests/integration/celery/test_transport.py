@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 
+import celery.exceptions
 import pytest
 import time_machine
 from kombu import Connection, Exchange, Queue
@@ -230,6 +231,16 @@ def test_without_retry_a_task_fails_at_once(tmp_path: Path) -> None:
                 waiting.result()
                 add.apply_async((1, 2), retry=False)
                 assert project.app.control.purge() == 3
+
+
+def test_waiting_for_a_result_ends_in_time_while_the_broker_is_down() -> None:
+    """Whatever the backend's own timeout is."""
+    (port,) = free_ports(1)
+    with (
+        Project(f"logmq://127.0.0.1:{port}", result_backend_transport_options={"timeout": 3600}) as project,
+        pytest.raises(celery.exceptions.TimeoutError, match="cannot reach a broker"),
+    ):
+        project.app.AsyncResult("id").get(timeout=0.1)
 
 
 def test_a_channel_follows_a_failover(url: str) -> None:

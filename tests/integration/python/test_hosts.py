@@ -195,9 +195,29 @@ def test_a_logging_handler_can_send_what_the_client_logs(broker: logmq.Broker, n
     assert output_of(text, broker) == f"b'topic {name} does not exist; waiting for it'\n"
 
 
+def test_a_logging_handler_may_send_to_the_embedded_broker_that_logs(broker: logmq.Broker) -> None:
+    """The broker logs that it has created a topic, and the handler then waits for the broker."""
+    text = """
+        import logging, logmq
+        log = logmq.Broker()
+        log.create_topic("logs")
+
+        class Handler(logging.Handler):
+            def emit(self, record):
+                log.topic("logs").send(record.getMessage())
+
+        logging.getLogger("logmq.audit").addHandler(Handler())
+        logging.getLogger("logmq.audit").setLevel("INFO")
+        log.topic("new").send("a")
+        print(next(log.topic("logs").subscribe(start="earliest", timeout=20)).value)
+    """
+    assert output_of(text, broker) == "b'topic.create'\n"
+
+
+@pytest.mark.parametrize("kind", ["Client('127.0.0.1:{port}')", "Broker()"])
 @pytest.mark.skipif(find_spec("eventlet") is None, reason="eventlet is not installed")
-def test_eventlet_is_refused(broker: logmq.Broker) -> None:
-    text = f"import eventlet; eventlet.monkey_patch(); import logmq; logmq.Client('{broker.address}').topics()"
+def test_eventlet_is_refused(broker: logmq.Broker, kind: str) -> None:
+    text = f"import eventlet; eventlet.monkey_patch(); import logmq; logmq.{kind.format(port=broker.port)}.topics()"
     code, output = run([sys.executable, "-c", text])
     assert code == 1
     assert "RuntimeError: LogMQ does not work under eventlet" in output

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import ssl
 from collections.abc import Awaitable, Callable
 from math import inf
@@ -13,10 +12,11 @@ from typing import TypeVar
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable
 from logmq.client.tls import TlsFileUnusable
 from logmq.errors import LogMQError, RetriableError, Unavailable
+from logmq.log_relay import logger
 
 T = TypeVar("T")
 
-_log = logging.getLogger("logmq.client")
+_log = logger("logmq.client")
 
 _FIRST_PAUSE_S, _PAUSE_MAX_S = 0.02, 1.0
 _ATTEMPT_S = 10.0

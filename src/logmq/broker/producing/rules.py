@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Protocol
 
 from logmq.errors import InvalidTimestamp, KeyMissing, LogMQError, MessageTooLarge, ValuesOnly
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 WARNING_INTERVAL_MS = 3_600_000
 """Time between two warnings about the same topic."""

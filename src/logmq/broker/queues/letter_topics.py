@@ -7,7 +7,6 @@ that finds it taken gets a unique name instead. The headers of the first letter 
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -20,6 +19,7 @@ from logmq.broker.queues.letter_lookup import HEADER_PREFIX, header
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
 from logmq.limits import GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.records import batches
 from logmq.records.records import encode_headers
@@ -27,7 +27,7 @@ from logmq.records.records import encode_headers
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _HEADROOM_SIZE = 16 * KIB
 """By how much a dead letter may be larger than its message."""

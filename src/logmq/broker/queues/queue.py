@@ -7,7 +7,6 @@ date does not affect them; due times are dates.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -55,13 +54,14 @@ from logmq.limits import (
     JOB_REASONS_SIZE,
     JOBS_FAILED_MAX,
 )
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 RANDOM = Random()
 """For jitter and lock tokens. Simulations seed it."""

@@ -5,7 +5,6 @@ The rule is that of G10: in doubt, jobs are repeated rather than skipped, and th
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
@@ -14,9 +13,10 @@ from logmq.broker.queues.registry import Registration
 from logmq.broker.queues.state import Anchor, QueueState, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
 from logmq.errors import LogMQError, UnknownTopic
+from logmq.log_relay import logger
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 def may_have_had_id(topic: TopicMetadata, topic_id: int) -> bool:

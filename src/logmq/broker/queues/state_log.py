@@ -14,7 +14,6 @@ snapshot are ignored.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -24,13 +23,14 @@ from logmq.broker.queues.state import Change, Created, Deleted, QueueState
 from logmq.broker.tables.table import read_rows
 from logmq.errors import Damaged, LogMQError, Unavailable
 from logmq.limits import KIB, MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRITE_DELAY_S
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append, LogStore
 from logmq.storage.waiters import set_outcome
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class SnapshotStart(msgspec.Struct, array_like=True, tag=20):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
@@ -17,13 +16,14 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.clock import Clock
 from logmq.errors import LogMQError, NotLeader, UnknownTopic
 from logmq.limits import STREAM_EXPIRY_INTERVAL_S
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Node
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 T = TypeVar("T")
 

@@ -7,7 +7,6 @@ and starts a coordinator; the previous leader closes its own. A single broker le
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 from logmq.broker.topics import Topics
 from logmq.errors import CoordinatorLoading, LogMQError, NotCoordinator, NotLeader, TopicExists, UnknownTopic
 from logmq.limits import GROUP_LOAD_RETRY_S
+from logmq.log_relay import logger
 from logmq.model import Format, TopicPartition
 from logmq.storage.engine import LogStore
 from logmq.storage.waiters import set_outcome
@@ -23,7 +23,7 @@ from logmq.storage.waiters import set_outcome
 if TYPE_CHECKING:
     from logmq.broker.tables.routing import Router
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _KEEP_EVERYTHING = {"retention.ms": "none", "retention.bytes": "none"}
 

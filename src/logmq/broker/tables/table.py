@@ -8,7 +8,6 @@ appended and everything before it is trimmed.
 from __future__ import annotations
 
 import asyncio
-import logging
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Sequence
@@ -17,13 +16,14 @@ from typing import Any, Generic, TypeVar
 
 from logmq.errors import Damaged, LogMQError, NotCoordinator
 from logmq.limits import OFFSETS_LOG_SIZE_MIN, READ_SIZE
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appended, LogStore
 from logmq.turns import in_turns, uninterrupted
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 Row = TypeVar("Row")
 T = TypeVar("T")

@@ -8,7 +8,6 @@ decision, so that their partition can refuse them if the transaction has ended i
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from typing import TypeVar
@@ -43,10 +42,11 @@ from logmq.limits import (
     TRANSACTION_TIMEOUT_MAX_MS,
     TRANSACTIONAL_ID_COUNT_MAX,
 )
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.turns import in_turns
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 T = TypeVar("T")
 

@@ -8,7 +8,6 @@ each leader until all know it, by another coordinator if this one dies.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 
@@ -21,11 +20,12 @@ from logmq.broker.transactions.transaction import TransactionState, completed
 from logmq.clock import Clock
 from logmq.errors import InvalidTransactionState, LogMQError, ProducerFenced, RequestError
 from logmq.limits import TRANSACTION_RETRY_S
+from logmq.log_relay import logger
 from logmq.model import OFFSETS_TOPIC, Format, TopicPartition
 from logmq.records.markers import NO_SEQUENCE, encode_marker
 from logmq.storage.engine import Append, Appended, AppendResult, LogStore, ProducerBatch, RecordStore, Role
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class Endings:

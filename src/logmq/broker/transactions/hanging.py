@@ -14,7 +14,6 @@ still has a coordinator, and aborts the rest.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import NamedTuple
@@ -27,12 +26,13 @@ from logmq.broker.transactions.transactions import Participant, Transactions
 from logmq.clock import Clock
 from logmq.errors import Damaged, LogMQError, UnknownTopic
 from logmq.limits import DOUBTFUL_TRANSACTION_WAIT_S, HANGING_CHECK_INTERVAL_S, READ_SIZE
+from logmq.log_relay import logger
 from logmq.model import TRANSACTIONS_TOPIC, TopicPartition
 from logmq.records.markers import NO_SEQUENCE
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import LogStore, ProducerBatch, Role
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class _Outcome(NamedTuple):

@@ -14,7 +14,6 @@ blocked for that time, on whichever connection it arrives (KIP-13, KIP-219).
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 from types import CoroutineType
@@ -25,6 +24,7 @@ from msgspec import Struct
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
+from logmq.log_relay import logger
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.kafka.api import (
     FETCH,
@@ -46,7 +46,7 @@ from logmq.security.buckets import Bucket
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _LOGINS = frozenset({SASL_HANDSHAKE, SASL_AUTHENTICATE})
 _LONG_POLLS = frozenset({FETCH, SHARE_FETCH, TAKE_JOBS})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 import struct
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -16,6 +15,7 @@ from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
 from logmq.limits import KIB
+from logmq.log_relay import logger
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS
 from logmq.protocols.kafka.auditing import audit_done
 from logmq.protocols.kafka.context import KafkaContext
@@ -26,7 +26,7 @@ from logmq.protocols.kafka.messages import Fields, read_request, write_response
 from logmq.protocols.kafka.named_topics import names_unknown, names_unknown_in_turns
 from logmq.protocols.kafka.sasl import BEFORE_LOGIN
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 Response: TypeAlias = bytes | list[bytes]
 """A whole response; a large one is in pieces, which saves a copy of its records."""

@@ -14,7 +14,6 @@ poll.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 
@@ -25,9 +24,10 @@ from logmq.limits import (
     KAFKA_RECEIVE_TIME_MAX_S,
     KAFKA_SMALL_REQUEST_SIZE,
 )
+from logmq.log_relay import logger
 from logmq.protocols.kafka.framing import BufferPool
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _CHECK_INTERVAL_S = 1.0
 

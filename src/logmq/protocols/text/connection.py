@@ -16,7 +16,6 @@ further, to notice when the client goes away.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine, Sequence
 from enum import Enum
 from math import inf
@@ -35,6 +34,7 @@ from logmq.limits import (
     LOGIN_TIME_MAX_S,
     READ_SIZE,
 )
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name, session_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.ingest import ClientOrigin, ProducedValues, produce_values, produce_values_nowait
@@ -75,7 +75,7 @@ from logmq.security.session import Session
 if TYPE_CHECKING:
     from logmq.protocols.text.working import Worker
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 TURN_REQUEST_COUNT = 256
 """Requests processed in one go, or fewer if their answers fill a read, before other clients get their turn: a chunk can

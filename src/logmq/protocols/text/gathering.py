@@ -13,7 +13,6 @@ normal path, which know the whole grammar and all errors.
 from __future__ import annotations
 
 import asyncio
-import logging
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -22,6 +21,7 @@ from logmq.broker.producing.values import append_of, offsets_of
 from logmq.clock import Clock
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import acks, code_of, error_line
 from logmq.protocols.text.runs import PREFIX_SIZE_MAX, PRODUCE_SIZE, RETURN, target
@@ -31,7 +31,7 @@ from logmq.storage.engine import Append, Appending, AppendResult
 if TYPE_CHECKING:
     from logmq.protocols.text.job_gathering import JobGatherer
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _WRITE, _TOPIC = Operation.WRITE, ResourceType.TOPIC
 """Module constants, because looking up a member of an enumeration takes a call."""

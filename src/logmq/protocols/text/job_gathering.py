@@ -13,7 +13,6 @@ DONE took effect.
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from contextlib import suppress
 from functools import lru_cache
@@ -23,6 +22,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
+from logmq.log_relay import logger
 from logmq.protocols.jobs import give_back, is_open_for, require_work
 from logmq.protocols.text.answers import OK, code_of, error_line, job_line
 from logmq.protocols.text.commands import parse_line
@@ -32,7 +32,7 @@ from logmq.protocols.text.requests import Done, Take
 from logmq.protocols.text.working import known_error
 from logmq.security.access import Access
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _CHUNK = re.compile(rb"(?:DONE (\S+ \S+) ([0-9]{1,9})-([0-9]{1,18})-([1-9a-f][0-9a-f]{0,14})\n)?(?:(TAKE [ -~]+)\n)?")
 

@@ -7,7 +7,6 @@ closed its sending side still gets them. If there are none, the second step wait
 from __future__ import annotations
 
 import asyncio
-import logging
 from base64 import b64encode
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
 from logmq.errors import LogMQError
 from logmq.limits import KIB
+from logmq.log_relay import logger
 from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, take_for
 from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_line
 from logmq.protocols.text.context import TextContext
@@ -22,7 +22,7 @@ from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.producing import Refusal
 from logmq.protocols.text.requests import Cancel, Done, Extend, Reject, Request, Retry, Take
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class PendingDone:

@@ -15,18 +15,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from logmq.clock import Clock
+from logmq.log_relay import logger
 from logmq.storage.cluster.formats import ACKNOWLEDGED, BROKERS, COUNTERS, FIRST_LANE, LANES, decode_head
 from logmq.storage.cluster.identity import ForeignObjects
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _BUSY_INTERVAL_S = 5.0
 _TIDY_EVERY = 60

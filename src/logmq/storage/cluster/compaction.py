@@ -10,7 +10,6 @@ How far a log is compacted is stored in the same checkpoint, so the next leader 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import groupby
 
@@ -20,6 +19,7 @@ from logmq.checksum import crc32c
 from logmq.clock import Clock
 from logmq.errors import Damaged, LogMQError, NotLeader, Unavailable
 from logmq.limits import CLUSTER_EXTENT_SIZE_MAX, MIB
+from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.model import Format, TopicPartition, TopicSettings
 from logmq.storage.cluster.formats import SEGMENTS, Extent
@@ -33,7 +33,7 @@ from logmq.storage.compaction.pace import Pace, Stopped
 from logmq.storage.compaction.remains import Remains, StoredBatch, batches_of
 from logmq.storage.engine import LogSpec
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 RUN_SIZE = 16 * MIB
 """Bytes that are replaced at a time. No checkpoint can be written meanwhile, nor a lane be handed over."""

@@ -6,7 +6,6 @@ What it does as a member from then on is in member.py.
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
@@ -17,6 +16,7 @@ from uuid import uuid4
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
+from logmq.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.identity import ForeignObjects, check, claim
 from logmq.storage.cluster.leadership import Leadership
@@ -42,7 +42,7 @@ from logmq.storage.epochs import ENTRY_KIND, decode_current
 from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""

@@ -13,7 +13,6 @@ checkpoint names the new ones.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Container
 from contextlib import suppress
 
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 
 from logmq.clock import Clock
 from logmq.errors import NotLeader, PartitionUnreadable, Unavailable
+from logmq.log_relay import logger
 from logmq.model import Format
 from logmq.storage.cluster import compaction
 from logmq.storage.cluster.compaction import RUN_SIZE, CheckpointState
@@ -32,7 +32,7 @@ from logmq.storage.cluster.services.services import Objects
 from logmq.storage.compaction.start import from_start
 from logmq.storage.engine import LogSpec
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 INTERVALS = 60
 """Checkpoint intervals between two passes. Each pass takes at least one request for each log with new records."""

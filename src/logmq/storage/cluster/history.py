@@ -6,10 +6,11 @@ import logging
 from collections import Counter, deque
 
 from logmq.limits import CLUSTER_EVENTS_MAX
+from logmq.log_relay import logger
 from logmq.storage.cluster.view import ClusterView
 from logmq.storage.statistics import ClusterEvent
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _WORDS = {
     "joined": "a broker has joined the cluster",

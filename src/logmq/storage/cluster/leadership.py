@@ -8,14 +8,14 @@ carried out; it was not, and is sent again; or this broker was declared dead, an
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 
+from logmq.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS, Head, decode_head, encode_head, head_key, successor
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Keys, Presence, ServiceTimeout, until_answered
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class Fenced(Exception):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
+from logmq.log_relay import logger
 from logmq.storage.cluster.services.services import RENEW_TIMEOUTS, Presence, ServiceTimeout
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _RENEWALS = 4
 """How often a lease is renewed in the time that it lasts."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
@@ -11,6 +10,7 @@ from logmq.checksum import crc32c
 from logmq.clock import Clock, DateChanges
 from logmq.config import Config
 from logmq.limits import CLUSTER_CHECKPOINT_COMMITS
+from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.storage.cluster import garbage
 from logmq.storage.cluster.formats import (
@@ -35,7 +35,7 @@ from logmq.storage.cluster.segments import SegmentMerge
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout
 from logmq.storage.engine import HeldFrom, LogSpec, unheld_end
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class ClusterMaintenance:

@@ -9,7 +9,6 @@ whatever a broken watch has missed.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
@@ -17,6 +16,7 @@ from typing import Any
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError
+from logmq.log_relay import logger
 from logmq.storage.cluster.drops import finish_drops
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, DRAINS, FIRST_LANE
 from logmq.storage.cluster.leadership import Leadership
@@ -29,7 +29,7 @@ from logmq.storage.cluster.takeover import MalformedObject, ObjectMissing, take
 from logmq.storage.cluster.view import ClusterView, look
 from logmq.storage.engine import Node
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 LOOK_INTERVAL_S = 0.5
 _QUICK_INTERVAL_S = 0.05

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -30,6 +29,7 @@ from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX
+from logmq.log_relay import logger
 from logmq.model import Format, SettingValue, TopicMetadata
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.services.services import (
@@ -43,7 +43,7 @@ from logmq.storage.cluster.services.services import (
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.engine import LogSpec
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _VERSION = "version"
 _POLICY = "cleanup.policy"

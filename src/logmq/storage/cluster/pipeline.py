@@ -15,7 +15,6 @@ NotLeader if it was certainly not stored, Unavailable if nobody can know.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
@@ -25,6 +24,7 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, NotLeader, Throttled, Unavailable
 from logmq.limits import CLUSTER_OBJECT_SIZE_MAX, CLUSTER_OBJECTS_IN_FLIGHT
+from logmq.log_relay import logger
 from logmq.metrics import ClusterMetrics
 from logmq.model import Octets, TopicPartition
 from logmq.storage.calls import PendingCall
@@ -38,7 +38,7 @@ from logmq.storage.engine import Append, AppendResult
 from logmq.storage.producers import BATCHES_REMEMBERED
 from logmq.storage.waiters import set_outcome
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _GATHERING_S = 0.002
 """How long what comes after a pause waits for the rest: librdkafka sends each partition in a request of its own."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, LogMQError, NotLeader, OffsetOutOfRange
 from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD
+from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.model import TopicPartition
 from logmq.storage.cluster.buffers import Buffers
@@ -21,7 +21,7 @@ from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import Chunk, LogSpec
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class ExtentEnd(NamedTuple):

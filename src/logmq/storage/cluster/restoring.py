@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import uuid4
 
 from logmq.errors import StartupError
+from logmq.log_relay import logger
 from logmq.storage.cluster.acknowledged import Note, unknown_to_keys
 from logmq.storage.cluster.formats import (
     BROKERS,
@@ -37,7 +37,7 @@ from logmq.storage.cluster.lane import Lane
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, StoredValue
 from logmq.storage.cluster.takeover import CheckpointReader, sections_of
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _POLL_S = 0.5
 _READS_AT_ONCE = 32

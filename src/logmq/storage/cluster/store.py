@@ -11,7 +11,6 @@ It does not decide which lanes to lead: member.py begins them and gives them awa
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NoReturn
@@ -20,6 +19,7 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, NotLeader, RequestError, Unavailable, UnknownPartition
 from logmq.limits import CLUSTER_HANDOVER_COMMITS
+from logmq.log_relay import logger
 from logmq.metrics import ClusterMetrics, StorageMetrics
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 from logmq.storage.calls import PendingCall
@@ -58,7 +58,7 @@ from logmq.storage.overview import Overview
 from logmq.storage.statistics import ClusterStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _LAST_CHECKPOINT_TIMEOUT_S = 5.0
 

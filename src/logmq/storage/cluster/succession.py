@@ -8,16 +8,16 @@ more, and ends as if its lease had expired.
 
 from __future__ import annotations
 
-import logging
 import platform
 from pathlib import Path
 from uuid import getnode
 
+from logmq.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.services.services import Keys
 from logmq.storage.cluster.view import announced
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """On Linux: a new one each time that the machine is started."""

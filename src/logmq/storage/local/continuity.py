@@ -10,7 +10,6 @@ A snapshot of a file system or a disk keeps all of this. Whoever rolls one back 
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Collection, Mapping, Sequence
 
@@ -20,6 +19,7 @@ from msgspec import Struct
 from logmq.config import Config
 from logmq.errors import DiskFull
 from logmq.limits import PRODUCER_ID_BLOCK_SIZE
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.storage.epochs import (
     CURRENT,
@@ -40,7 +40,7 @@ from logmq.storage.local.names import META, SEAL, parse_journal
 from logmq.storage.local.refusal import NO_SPACE
 from logmq.storage.local.store import LocalStore
 
-_log = logging.getLogger("logmq.recovery")
+_log = logger("logmq.recovery")
 
 
 class _History(Struct, frozen=True):

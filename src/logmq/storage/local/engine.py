@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 
 from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config, SyncMode
 from logmq.errors import StartupError
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.continuity import Continuity
@@ -20,7 +20,7 @@ from logmq.storage.local.refusal import NameCollides
 from logmq.storage.local.store import LocalStore
 from logmq.storage.sole_member import SoleMember
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class LocalEngine:

@@ -13,7 +13,6 @@ any case.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from math import inf
@@ -22,6 +21,7 @@ from typing import Protocol, TypeVar
 from logmq.clock import Clock
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import MIB
+from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, TopicPartition
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.journal import erase
@@ -29,7 +29,7 @@ from logmq.storage.local.log import PartitionLog
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 LARGE_COPY_SIZE = 64 * MIB
 LARGE_COPY_DELAY_S = 600.0

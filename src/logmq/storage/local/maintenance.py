@@ -4,7 +4,6 @@ silent producers, and drops that could not be finished at once."""
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterable
 from concurrent.futures import Executor
 from contextlib import suppress
@@ -15,6 +14,7 @@ from logmq.clock import Clock, DateChanges
 from logmq.config import Config
 from logmq.errors import RetriableError, Unavailable, UnknownTopic
 from logmq.limits import JOURNAL_FILE_COUNT_MAX
+from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format
 from logmq.storage.engine import HeldFrom
 from logmq.storage.local import date_note
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 CHECKPOINT_RETRY_S = 5.0
 """After a checkpoint that failed, most often for lack of space."""

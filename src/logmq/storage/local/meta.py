@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import sqlite3
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
@@ -24,6 +23,7 @@ from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.errors import DiskFull, RetriableError, TopicExists, Unavailable, UnknownTopic, UnreadableDirectory
 from logmq.limits import LOG_IDS_PER_MS
+from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format, SettingValue, TopicMetadata
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.database import Database
@@ -34,7 +34,7 @@ from logmq.threads import ThreadPool
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _VERSION = 2
 _SCHEMA = (

@@ -19,6 +19,7 @@ from typing import Protocol, TypeVar
 
 from logmq.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.errors import UnknownTopic
+from logmq.log_relay import logger
 from logmq.model import Format, TopicPartition
 from logmq.storage.engine import HeldFrom, unheld_end
 from logmq.storage.local.commit import Commits
@@ -30,7 +31,7 @@ T = TypeVar("T")
 
 _PLAIN = Format.PLAIN
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 PAUSE_S = 1.0
 """The least time between two checks of the same log."""

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import logging
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
@@ -22,6 +21,7 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, RetriableError, Throttled, Unavailable, UnknownPartition, UnknownTopic
 from logmq.limits import CHECKPOINT_COMMITS_MAX, WORK_THREADS
+from logmq.log_relay import logger
 from logmq.model import Bounds, Octets, TopicMetadata, TopicPartition
 from logmq.storage.calls import PendingCall
 from logmq.storage.conversion import Gate
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class LocalStore:

@@ -7,7 +7,6 @@ them.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
@@ -25,12 +24,13 @@ from logmq.limits import (
     SESSION_TIMEOUT_MAX_MS,
     SESSION_TIMEOUT_MIN_MS,
 )
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 
 if TYPE_CHECKING:
     from logmq.broker.groups.coordinator import GroupCoordinator
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 T = TypeVar("T")
 

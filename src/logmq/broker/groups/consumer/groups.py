@@ -10,7 +10,6 @@ with the new protocol.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -28,12 +27,13 @@ from logmq.broker.groups.settings import SESSION_TIMEOUT
 from logmq.broker.groups.subscription import CONSUMER
 from logmq.errors import LogMQError, NotCoordinator, NotLeader
 from logmq.limits import GROUP_MEMBER_SIZE_MAX
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 
 if TYPE_CHECKING:
     from logmq.broker.groups.coordinator import GroupCoordinator
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class ConsumerGroups(GroupType[ConsumerGroup]):

@@ -11,7 +11,6 @@ the connection. Bodies have their own limits in bodies.py, where they can be ans
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from email.utils import formatdate
 from functools import partial
@@ -36,6 +35,7 @@ from logmq.limits import (
     HTTP_LINGER_S,
     HTTP_URL_SIZE_MAX,
 )
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import own_address, principal_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.http.access.sessions import PEER
@@ -54,7 +54,7 @@ from logmq.protocols.http.problems import (
     problem_of,
 )
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]  # uvicorn's eof_received returns nothing

@@ -10,11 +10,12 @@ from typing import Any, cast
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 
 from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S
+from logmq.log_relay import logger
 from logmq.protocols.client_identity import principal_of
 from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
 
-UVICORN_LOG = logging.getLogger("logmq.protocols.http.uvicorn")
+UVICORN_LOG = logger("logmq.protocols.http.uvicorn")
 """Used instead of uvicorn's own loggers, which belong to the program that the broker may run in."""
 UVICORN_LOG.setLevel(logging.WARNING)  # else a line or two for each WebSocket
 

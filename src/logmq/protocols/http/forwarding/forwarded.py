@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 from collections.abc import Awaitable, Callable
 
 from starlette.types import ASGIApp, Message, Scope
 
 from logmq.errors import NotLeader, RequestError, Throttled
 from logmq.limits import FORWARDED_COUNT_MAX, FORWARDED_PIECE_SIZE, FORWARDED_SILENCE_MAX_S, PEER_WAIT_TIME_S
+from logmq.log_relay import logger
 from logmq.peers.service import PeerService, Reply
 from logmq.protocols.http.access.sessions import SESSION
 from logmq.protocols.http.forwarding import FORWARDED
@@ -34,7 +34,7 @@ from logmq.security.quotas import RateLimits
 from logmq.security.security import Security
 from logmq.security.session import Method, Session
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _READS = frozenset({"GET", "HEAD"})
 

@@ -6,7 +6,6 @@ The `Hub` holds the feeds of a broker, and counts references to them.
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import NamedTuple, Protocol, cast
 
 from starlette.requests import HTTPConnection
@@ -21,6 +20,7 @@ from logmq.limits import (
     LIVE_SAMPLED_PAUSE_S,
     LIVE_TURN_COUNT,
 )
+from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.live.events import EventFormat
@@ -113,7 +113,7 @@ def hub_of(connection: HTTPConnection) -> Hub:
     return cast(Hub, state.hub)
 
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class FeedSubscriber(Protocol):

@@ -7,11 +7,11 @@ begin -> catching up -> served by a feed -> ended: the client left, the broker s
 from __future__ import annotations
 
 import asyncio
-import logging
 from enum import Enum
 
 from logmq.errors import LogMQError
 from logmq.limits import LIVE_PAUSE_S, LIVE_WAITING_SIZE_MAX
+from logmq.log_relay import logger
 from logmq.protocols.http.connection.output import HttpOutput
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.hub import Hub, LiveFeed, Selection
@@ -20,7 +20,7 @@ from logmq.protocols.http.problems import problem_of
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _KIND = "GET /topics/{topic}/stream"
 _TOO_SLOW = "TOO_SLOW"

@@ -15,6 +15,7 @@ from logmq.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
 from logmq.limits import BACKUP_UPLOADS_MAX
+from logmq.log_relay import logger
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
 from logmq.storage.local.backup.ownership import Note
@@ -30,7 +31,7 @@ from logmq.storage.objects.contract import Objects, ServiceTimeout
 from logmq.storage.objects.errors import is_refusal
 from logmq.storage.statistics import BackupStatistics
 
-_log = logging.getLogger("logmq.backup")
+_log = logger("logmq.backup")
 
 _FIRST_POINT_S = 3.0
 """How long a start waits for the first point, so that a second broker on the same path is refused at its start."""

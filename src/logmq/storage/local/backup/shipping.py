@@ -7,7 +7,6 @@ others, and then takes another snapshot, for which little is left to do.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import count
@@ -17,6 +16,7 @@ from msgspec.structs import replace
 
 from logmq.checksum import crc32c
 from logmq.limits import BACKUP_PACK_SIZE
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.storage.local.backup.checking import RecordCheck
 from logmq.storage.local.backup.format import (
@@ -34,7 +34,7 @@ from logmq.storage.local.backup.staging import Staging
 from logmq.storage.local.index import ENTRY_SIZE, decode_entries, size_up_to
 from logmq.storage.local.segment import Segment
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _PAUSE_S = 0.01
 """Added to the pause after each further snapshot that is outdated, so that they cannot keep the commit thread busy."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 
 from logmq.clock import Clock
 from logmq.errors import LogMQError, Unavailable
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.compaction.outdated import aborted_in
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _RETRY_S = 600.0
 """Time after which a log that could not be compacted is tried again."""

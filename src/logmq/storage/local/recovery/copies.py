@@ -11,13 +11,13 @@ Such a decision deletes no records. The logs that lose are renamed to `.torn` fi
 
 from __future__ import annotations
 
-import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import count
 
 from msgspec import Struct
 
+from logmq.log_relay import logger
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.codec import CODECS
@@ -28,7 +28,7 @@ from logmq.storage.local.names import index_name, log_name, parse_segment, store
 from logmq.storage.local.recovery.chain import open_journal_files, read_chain
 from logmq.storage.local.recovery.repair import read_records
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 
 class _LogFiles(Struct):

@@ -10,10 +10,10 @@ not trusted but recorded as damaged, and stay where they are.
 
 from __future__ import annotations
 
-import logging
 from bisect import bisect_left
 
 from logmq.clock import Clock
+from logmq.log_relay import logger
 from logmq.model import Format
 from logmq.records import batches
 from logmq.records.codec import Boundaries, Codec
@@ -26,7 +26,7 @@ from logmq.storage.local.recovery.producers import find_producers, remember_prod
 from logmq.storage.local.recovery.repair import FoundRecords, read_records, skip_damaged
 from logmq.storage.local.refusal import NO_SPACE
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _COPY_SIZE = 1 << 20
 _PROGRESS_S = 1.0

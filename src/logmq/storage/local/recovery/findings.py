@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator, Sequence
 
+from logmq.log_relay import logger
 from logmq.model import OFFSETS_TOPIC, TopicMetadata
 from logmq.storage.local.names import META
 from logmq.storage.local.recovery.inventory import RecoveryReport
 
-_log = logging.getLogger("logmq.recovery")
+_log = logger("logmq.recovery")
 
 _NAMES_MAX = 5
 """Topics that the banner names."""

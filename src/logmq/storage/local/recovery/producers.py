@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 
 from logmq.limits import MIB
+from logmq.log_relay import logger
 from logmq.model import Format, Octets
 from logmq.records import batches
 from logmq.storage.engine import Appended, ProducerBatch
@@ -13,7 +13,7 @@ from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.recovery.repair import read_records
 from logmq.storage.local.segment import Segment
 
-_log = logging.getLogger(__name__)
+_log = logger(__name__)
 
 _LARGE_SIZE = 512 * MIB
 

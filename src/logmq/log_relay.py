@@ -1,7 +1,7 @@
-"""Keeps the program's logging handlers off the threads that do the I/O of blocking clients.
+"""Keeps the program's logging handlers off the threads of blocking clients and of embedded brokers.
 
-A handler may send to LogMQ, or need a lock that is held by a thread that does. Either way it waits for the I/O thread,
-which therefore must not wait for the handler.
+A handler may send to LogMQ, or need a lock that is held by a thread that does. Either way it waits for these threads,
+which therefore must not wait for the handler. All modules get their logger from here.
 """
 
 from __future__ import annotations
@@ -12,17 +12,16 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from logmq.api.process import unpatched
+from logmq.threads import unpatched
 
-_LOGGERS = ("logmq.client", "logmq.jobs", "asyncio")
 _WAIT_S = 0.25
-"""The I/O thread waits this long for the handlers, so that a record usually appears before the call returns."""
+"""A thread waits this long for the handlers, so that a record usually appears before the call returns."""
 _PENDING_MAX = 1000
 """Records that wait for a handler that is stuck. Beyond that the oldest are dropped."""
 
 
 class _Relay:
-    """Passes the records of one thread to the handlers, in order, on a thread that runs while there are any."""
+    """Passes records to the handlers, in order, on a thread that runs while there are any."""
 
     def __init__(self) -> None:
         self._pending: deque[logging.LogRecord] = deque(maxlen=_PENDING_MAX)
@@ -47,7 +46,7 @@ class _Relay:
             try:
                 while self._pending:
                     record = self._pending.popleft()
-                    logging.getLogger(record.name).handle(record)
+                    logging.getLogger(record.name).callHandlers(record)
             finally:
                 self._is_running.release()
             if not (self._pending and self._is_running.acquire(False)):
@@ -57,12 +56,27 @@ class _Relay:
 
 _RELAYS: dict[tuple[int, int], _Relay] = {}
 """By process and thread."""
+_BROKER_RELAYS: dict[int, _Relay] = {}
+"""For the processes that have started an embedded broker."""
+
+
+def logger(name: str) -> logging.Logger:
+    """The logger of this name, whose records are relayed where that is necessary."""
+    found = logging.getLogger(name)
+    found.addFilter(_is_handled_here)
+    return found
+
+
+def relay_broker_logging() -> None:
+    """From now on, what the threads of a broker in this process log is handled on another."""
+    _BROKER_RELAYS.setdefault(os.getpid(), _Relay())
 
 
 @contextmanager
 def relayed_logging() -> Iterator[None]:
     """Within this block, what the client logs on the current thread is handled on another."""
     thread = _current_thread()
+    logger("asyncio")
     _RELAYS[thread] = _Relay()
     try:
         yield
@@ -76,10 +90,8 @@ def _current_thread() -> tuple[int, int]:
 
 def _is_handled_here(record: logging.LogRecord) -> bool:
     relay = _RELAYS.get(_current_thread())
+    if relay is None and (record.threadName or "").startswith("logmq"):
+        relay = _BROKER_RELAYS.get(os.getpid())
     if relay is not None:
         relay.add(record)
     return relay is None
-
-
-for _name in _LOGGERS:
-    logging.getLogger(_name).addFilter(_is_handled_here)

@@ -62,9 +62,9 @@ def by_http(broker: Broker, topic: str, **fields: object) -> httpx.Response:
 
 FIRST_MESSAGES: dict[str, tuple[Callable[[Broker, str], object], str]] = {
     "text": (lambda broker, topic: ask(broker, f"PRODUCE {topic} v"), "plain"),
-    "http value": (by_http, "batch"),
+    "http value": (by_http, "plain"),
     "http key": (lambda broker, topic: by_http(broker, topic, key="k"), "batch"),
-    "kafka value": (by_kafka, "batch"),
+    "kafka value": (by_kafka, "plain"),
     "kafka key": (lambda broker, topic: by_kafka(broker, topic, key="k"), "batch"),
     "kafka headers": (lambda broker, topic: by_kafka(broker, topic, headers={"a": "b"}), "batch"),
     "kafka transaction": (lambda broker, topic: by_kafka(broker, topic, transactional=True), "batch"),

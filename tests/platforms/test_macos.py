@@ -20,6 +20,9 @@ ENVIRONMENT = {**os.environ, "PYTHONPATH": f"{Path(__file__).parent / 'macos'}:{
 MODULES = ("fcntl", "os", "select", "signal", "socket", "time")
 CALLERS = {
     "load/poller.py": "tests/unit/load/test_load_run.py",
+    "protocols/kafka/kept_locks.py": (
+        "tests/integration/python/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"
+    ),
     "clock.py": "tests/unit/test_clock.py",
     "storage/system.py": "tests/unit/storage/local",
 }

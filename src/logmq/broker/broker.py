@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -270,6 +270,16 @@ class BrokerCore:
             raise InternalTopic(topic.name)
         if not keyed and topic.settings.is_compacted:
             raise KeyMissing(topic.name)
+        return topic
+
+    async def choose_format(self, topic: TopicMetadata, needs_keys: Callable[[TopicMetadata], bool]) -> TopicMetadata:
+        """Return the topic, converted to a batch topic if it is still unused and its first records need keys.
+
+        `needs_keys` is called only while the topic can be converted. Raises: as `Conversions.prepare_for_keys`.
+        """
+        conversions = self.topics.conversions
+        if conversions.may_take_keys(topic) and needs_keys(topic):
+            return await conversions.prepare_for_keys(topic.name)
         return topic
 
     async def trim(self, partition: TopicPartition, offset: int) -> int:

@@ -93,7 +93,7 @@ class Appends:
 
     async def _open_topic(self, name: str, format: Format) -> TopicMetadata:
         topic, _ = await self._broker.topics.ensure(name, format=format)
-        return topic if format is Format.PLAIN else await self._broker.topics.conversions.prepare_for_keys(name)
+        return await self._broker.choose_format(topic, lambda _: format is Format.BATCH)
 
     def _contents(self, topic: TopicMetadata, partition: int, several: Sequence[Content]) -> list[int]:
         where = TopicPartition(topic.name, partition)

@@ -2,7 +2,7 @@
 
     1. open the topic     check the right to write; create the topic if it is missing, which is audited
     2. backpressure       wait while the queue for the disk is full
-    3. choose the format  an unused topic becomes a batch topic unless its first records are bare payloads
+    3. choose the format  an unused topic becomes a batch topic if its first records need keys, headers or times
     4. check and encode   by the rules in broker/producing
     5. append             all partitions in one call, and so in one commit
 
@@ -15,13 +15,13 @@ waited for. Kafka's Produce has to ask the transaction coordinator before step 4
 earlier, by not reading while `RecordStore.backpressure` reports a full queue.
 
 The embedded broker's `append` has no client to authorize or audit, and must start without loading logmq.security. It
-uses the same steps of the broker directly: `Topics.ensure`, `Conversions.prepare_for_keys` and broker/producing.
+uses the same steps of the broker directly: `Topics.ensure`, `BrokerCore.choose_format` and broker/producing.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
@@ -44,6 +44,9 @@ from logmq.storage.engine import Append, Appending
 
 if TYPE_CHECKING:
     from logmq.security.security import Security
+
+NeedsKeys: TypeAlias = Callable[[TopicMetadata], bool]
+"""Whether the records for a plain topic have more than values. It is called only while the topic can be converted."""
 
 _WRITE, _TOPIC = Operation.WRITE, ResourceType.TOPIC
 """Module constants, because looking up a member of an enumeration costs a call."""
@@ -86,10 +89,9 @@ class ClientOrigin(Struct, frozen=True):
 # -- topics ------------------------------------------------------------------------------------------------------------
 
 
-async def open_topic(origin: Origin, name: str, format: Format) -> TopicMetadata:
+async def open_topic(origin: Origin, name: str, format: Format, needs_keys: NeedsKeys | None = None) -> TopicMetadata:
     """Return the topic for a client's records. If it is missing, create it with `format` where that is allowed.
 
-    An unused topic whose format nobody has chosen gets `format` too.
     Raises: NotAuthorized, and as `Topics.ensure` and `Conversions.prepare_for_keys`.
     """
     origin.session.access.require(_WRITE, _TOPIC, name)
@@ -97,10 +99,10 @@ async def open_topic(origin: Origin, name: str, format: Format) -> TopicMetadata
         topic = origin.broker.topics.get(name)
     except UnknownTopic:
         topic = await _find_or_create(origin, name, format)
-    return topic if format is Format.PLAIN else await origin.broker.topics.conversions.prepare_for_keys(name)
+    return topic if needs_keys is None else await origin.broker.choose_format(topic, needs_keys)
 
 
-def needs_opening(origin: Origin, name: str, *, auto_create: bool) -> bool:
+def needs_opening(origin: Origin, name: str, needs_keys: NeedsKeys, *, auto_create: bool) -> bool:
     """Whether `open_topic` might create, find or convert this topic. Errors are left to the append."""
     broker, access = origin.broker, origin.session.access
     try:
@@ -109,7 +111,7 @@ def needs_opening(origin: Origin, name: str, *, auto_create: bool) -> bool:
         return access.may(_WRITE, _TOPIC, name) and (not broker.alone or (auto_create and access.may_create(name)))
     except LogMQError:
         return False
-    return broker.topics.conversions.may_take_keys(topic) and access.may(_WRITE, _TOPIC, name)
+    return broker.topics.conversions.may_take_keys(topic) and access.may(_WRITE, _TOPIC, name) and needs_keys(topic)
 
 
 async def auto_create_topic(origin: Origin, name: str, format: Format) -> TopicMetadata:
@@ -190,6 +192,7 @@ class TopicWriter:
                 topic = broker.check_producible(TopicPartition(self._name, index), keyed=True)
             except UnknownPartition as error:
                 raise RecordRefused(error, order[0]) from None
+        topic = await broker.choose_format(topic, lambda _: not all(each.is_value_only for each in records))
         now_ms = self._origin.clock.now_ms()
         if len(records) <= HTTP_RECORDS_AT_ONCE_MAX:
             return _encode_groups(topic, groups, records, now_ms)

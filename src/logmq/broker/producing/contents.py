@@ -46,6 +46,11 @@ class Content(Struct, frozen=True, gc=False):
             size += len(name.encode()) + len(value or b"")
         return size
 
+    @property
+    def is_value_only(self) -> bool:
+        """Whether a plain topic can store it."""
+        return self.value is not None and self.key is None and not self.headers and self.timestamp_ms is None
+
 
 def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequence[Content], now_ms: int) -> Append:
     """The append of these records, at least one. Raises: RecordRefused."""

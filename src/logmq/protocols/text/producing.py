@@ -18,7 +18,8 @@ from logmq.broker.producing.partitioner import Partitioner
 from logmq.broker.producing.rules import RecordRefused
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.protocols.ingest import Origin, ProducedValues, TopicWriter, ValuesOutcome
+from logmq.model import Format
+from logmq.protocols.ingest import Origin, ProducedValues, TopicWriter, ValuesOutcome, open_topic
 from logmq.protocols.text.answers import acks, error_line
 from logmq.protocols.text.requests import Done, ProduceMessages, Send
 from logmq.storage.engine import Appended, Appending, AppendResult
@@ -130,7 +131,8 @@ class PendingSend:
 
 
 async def send(origin: Origin, partitioner: Partitioner, request: Send) -> PendingSend:
-    """Start to append the message of a SEND. Raises: LogMQError."""
+    """Start to append the message of a SEND. An unused topic becomes a batch topic. Raises: LogMQError."""
+    await open_topic(origin, request.topic, Format.BATCH, lambda _: True)
     content = Content(request.message, request.key, request.headers)
     try:
         (encoded,), appending = await TopicWriter(origin, request.topic, partitioner, request.index).produce([content])

@@ -13,9 +13,9 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from logmq.broker.producing.batches import NO_APPEND_TIME, RECORD_ERRORS, records_at_fault
-from logmq.errors import LogMQError, RequestError
-from logmq.model import Format, Octets, TopicPartition
+from logmq.broker.producing.batches import NO_APPEND_TIME, RECORD_ERRORS, append_of, records_at_fault
+from logmq.errors import LogMQError, RequestError, ValuesOnly
+from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.protocols.ingest import encode_batches, needs_opening, open_topic
 from logmq.protocols.kafka.context import TOPICS_CREATED_MAX, KafkaContext
 from logmq.protocols.kafka.dispatch import Answer, Response
@@ -50,7 +50,7 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
         names = TopicNames(context.broker)
         request = replace(request, topics=[_named(topic, names) for topic in request.topics])
     for topic in request.topics:
-        if _needs_opening(topic, context):
+        if _needs_opening(request, topic, context):
             return _admit_and_append(frame, request, context)
     admission = admit_nowait(request, context)
     if admission is None:
@@ -108,8 +108,23 @@ def _named(topic: TopicData, names: TopicNames) -> TopicData:
     return replace(topic, name=names.find(UUID(bytes=topic.topic_id)) or "")
 
 
-def _needs_opening(data: TopicData, context: KafkaContext) -> bool:
-    return needs_opening(context, data.name, auto_create=context.config.auto_create_topics)
+def _needs_opening(request: ProduceRequest, data: TopicData, context: KafkaContext) -> bool:
+    needs_keys = partial(_needs_keys, request, data, context)
+    return needs_opening(context, data.name, needs_keys, auto_create=context.config.auto_create_topics)
+
+
+def _needs_keys(request: ProduceRequest, data: TopicData, context: KafkaContext, topic: TopicMetadata) -> bool:
+    """Whether the records for a plain topic have keys, headers or null values, or are part of a transaction."""
+    if request.transactional_id is not None:
+        return True
+    for one in data.partitions:
+        try:
+            append_of(topic, TopicPartition(topic.name, one.partition), one.records, context.clock.now_ms())
+        except ValuesOnly:
+            return True
+        except LogMQError:
+            continue  # the append reports it
+    return False
 
 
 async def _admit_and_append(frame: Frame, request: ProduceRequest, context: KafkaContext) -> Response | None:
@@ -118,17 +133,17 @@ async def _admit_and_append(frame: Frame, request: ProduceRequest, context: Kafk
 
 
 async def _admit(frame: Frame, request: ProduceRequest, context: KafkaContext) -> Admission:
-    """Create missing topics, make unused ones batch topics, and join the transaction."""
+    """Create missing topics, give unused ones the format that the records need, and join the transaction."""
     missing_count = 0
     async for data in in_turns(request.topics):
-        if not _needs_opening(data, context):
+        if not _needs_opening(request, data, context):
             continue
         is_missing = is_unknown(data.name, context.broker)
         missing_count += is_missing
         if is_missing and missing_count > TOPICS_CREATED_MAX:
             continue
         try:
-            await open_topic(context, data.name, Format.BATCH)
+            await open_topic(context, data.name, Format.BATCH, partial(_needs_keys, request, data, context))
         except LogMQError as error:
             # The append reports missing topics and refused records. After a failed conversion the client should retry.
             if not isinstance(error, RequestError) and not is_unknown(data.name, context.broker):

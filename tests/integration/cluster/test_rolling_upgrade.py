@@ -21,7 +21,11 @@ from tests.integration.cluster.test_three_brokers import PARTITIONS, answers, ht
 from tests.integration.cluster.text_load import Writer
 from tests.integration.kafka.driver import until
 
-EARLIER = ["15bfd6aaf2b302c924f141a42bec4e6d3a1dc328", "8f6648a5aecf17324167840b1e656aca7d52fb0b"]
+EARLIER = [
+    "15bfd6aaf2b302c924f141a42bec4e6d3a1dc328",
+    "8f6648a5aecf17324167840b1e656aca7d52fb0b",
+    "7669927c796e9ce49b38ba9f61548d77d840b2ba",
+]
 """The commits whose brokers are replaced: one for each earlier version of the stored formats."""
 
 

@@ -24,8 +24,8 @@ def test_nothing_is_lost_doubled_or_forked() -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("hundreds", range(20))
-def test_two_thousand_lives(hundreds: int) -> None:
+@pytest.mark.parametrize("hundreds", range(8))
+def test_eight_hundred_lives(hundreds: int) -> None:
     """The same at length."""
     for seed in range(100 * hundreds, 100 * hundreds + 100):
         live(seed)

@@ -139,7 +139,7 @@ def test_what_is_killed_goes_on(place: Place) -> None:
     ]
     objects = place.data / "objects" / "wal"
     with subprocess.Popen(command, env=environment(), stderr=subprocess.DEVNULL) as process:
-        while sum(file.stat().st_size for file in objects.glob("*/*")) < 10_000_000:
+        while sum(file.stat().st_size for file in objects.glob("*/[!.]*")) < 10_000_000:
             assert process.poll() is None, "it was through before it was killed"
             time.sleep(0.01)
         process.send_signal(signal.SIGKILL)

@@ -194,7 +194,7 @@ class ClusterMeta:
         """See `Meta.add_partitions`."""
 
         def add(counters: Fields, topic: Fields | None) -> Fields:
-            known = _known(name, topic)
+            known = _undropped(name, topic)
             if known["format"] == _CONVERTING:
                 raise Throttled(f"topic {name} is being converted")
             missing = max(0, partition_count - len(known["log_ids"]))
@@ -205,7 +205,8 @@ class ClusterMeta:
     async def alter_topic(self, name: str, overrides: Mapping[str, SettingValue]) -> TopicMetadata:
         """See `Meta.alter_topic`."""
         self._check_readable(overrides)
-        fields = await self._change_topic(name, lambda _, topic: {**_known(name, topic), "overrides": dict(overrides)})
+        changes = {"overrides": dict(overrides)}
+        fields = await self._change_topic(name, lambda _, topic: {**_undropped(name, topic), **changes})
         return self._topic(name, fields)
 
     def _check_readable(self, overrides: Mapping[str, SettingValue]) -> None:
@@ -219,9 +220,7 @@ class ClusterMeta:
             raise InvalidSetting("format", "it can be changed once all brokers of the cluster have been upgraded")
 
         def begin(counters: Fields, topic: Fields | None) -> Fields:
-            known = _known(name, topic)
-            if known.get("dropping"):
-                raise UnknownTopic(name)
+            known = _undropped(name, topic)
             if known["format"] != Format.PLAIN:
                 return known
             new_ids = [
@@ -439,6 +438,11 @@ def _known(name: str, fields: Fields | None) -> Fields:
     if fields is None:
         raise UnknownTopic(name)
     return fields
+
+
+def _undropped(name: str, fields: Fields | None) -> Fields:
+    """As `_known`, for a change that would be lost in a topic that is being dropped."""
+    return _known(name, None if fields is None or fields.get("dropping") else fields)
 
 
 def _take(counters: Fields, counter: str, count: int) -> range:

@@ -12,7 +12,7 @@ from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, World
 
 from logmq.config import Config
-from logmq.errors import TopicExists, Unavailable
+from logmq.errors import TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX
 from logmq.model import Format
 from logmq.storage.cluster.formats import BROKERS, CHANGES, TOPICS
@@ -160,6 +160,22 @@ def test_a_drop_that_nobody_finishes_is_not_waited_for_for_ever() -> None:
         assert [topic.name for topic in await one.dropping()] == ["t"]
 
     run(drop())
+
+
+def test_a_topic_that_is_being_dropped_cannot_be_changed() -> None:
+    """Another broker may not know of the drop yet, and must not confirm settings or partitions that will vanish."""
+
+    async def change() -> None:
+        world = World()
+        one, other = meta(world, "one"), meta(world, "other")
+        await one.create_topic("t", Format.PLAIN, 1, {})
+        await one.begin_drop("t")
+        with pytest.raises(UnknownTopic):
+            await other.alter_topic("t", {"retention.ms": 1000})
+        with pytest.raises(UnknownTopic):
+            await other.add_partitions("t", 2)
+
+    run(change())
 
 
 def test_keys_that_are_silent_hold_nobody_up_beyond_his_time() -> None:

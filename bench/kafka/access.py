@@ -21,7 +21,7 @@ from bench.kafka.measures.produce import LINGER_MS, fill
 from bench.peers.process import ServerProcess, free_port
 from logmq.client.address import Address, parse_address
 from logmq.client.blocking import Client
-from logmq.security.acl import parse_rule
+from logmq.wire.acl import parse_rule
 
 PASSWORD = "correct horse battery"
 LOGIN = {

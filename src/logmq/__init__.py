@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from logmq.version import __version__
 
 if TYPE_CHECKING:
-    from logmq.api.asynchronous import (
+    from logmq.api.async_client import (
         AsyncBuffer,
         AsyncClient,
         AsyncLog,
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
         AsyncTopic,
         AsyncTransaction,
     )
-    from logmq.api.asynchronous_jobs import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
-    from logmq.api.blocking import Buffer, Client, Subscription, Topic, Transaction
-    from logmq.api.blocking_jobs import Job, Jobs, Queue, Worker
+    from logmq.api.client import Buffer, Client, Subscription, Topic, Transaction
     from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, WorkerInfo
+    from logmq.api.jobs.asynchronous import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
+    from logmq.api.jobs.blocking import Job, Jobs, Queue, Worker
     from logmq.api.log import Log
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
     from logmq.client.errors import (
@@ -90,10 +90,10 @@ __all__ = [
 ]  # fmt: skip
 
 _MODULES = {
-    "logmq.api.asynchronous": "AsyncBuffer AsyncClient AsyncLog AsyncSubscription AsyncTopic AsyncTransaction",
-    "logmq.api.blocking": "Buffer Client Subscription Topic Transaction",
-    "logmq.api.asynchronous_jobs": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
-    "logmq.api.blocking_jobs": "Job Jobs Queue Worker",
+    "logmq.api.async_client": "AsyncBuffer AsyncClient AsyncLog AsyncSubscription AsyncTopic AsyncTransaction",
+    "logmq.api.client": "Buffer Client Subscription Topic Transaction",
+    "logmq.api.jobs.asynchronous": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
+    "logmq.api.jobs.blocking": "Job Jobs Queue Worker",
     "logmq.api.job_reports": "JobInfo QueueInfo QueueSettings WorkerInfo",
     "logmq.api.log": "Log",
     "logmq.api.record": "GroupInfo GroupPartitionInfo PartitionInfo Receipt Record TopicInfo",

@@ -23,9 +23,7 @@ from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, framed
 from tests.unit.protocols.kafka.kafka_session import encode_request as encode_fields
 from tests.unit.protocols.kafka.share_requests import share_fields
 
-from logmq.broker.queues.jobs import Ack, Outcome, TakeRequest
-from logmq.protocols.kafka.api import ACKNOWLEDGE_JOBS, APIS, TAKE_JOBS, Api
-from logmq.protocols.kafka.job_messages import JobsRequest
+from logmq.protocols.kafka.api import APIS, Api
 from logmq.protocols.kafka.schemas import request_schema
 from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, encode
@@ -36,6 +34,8 @@ from logmq.storage.local.index import IndexEntry
 from logmq.storage.local.journal import FileHeader, JournalPart, PartKind
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import AbortEntry, LogTransactions, Undecided
+from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest
+from logmq.wire.jobs import Ack, Outcome, TakeRequest
 
 Inputs = Iterator[tuple[str, bytes]]
 _NOW_MS = 1_700_000_000_000

@@ -15,8 +15,8 @@ from tests.integration.python.test_hosts import add_root
 
 import logmq
 from logmq.client import Client as TextClient
-from logmq.security.acl import parse_rule
 from logmq.testing import Broker
+from logmq.wire.acl import parse_rule
 
 PASSWORD = "correct horse"
 QUEUE = "/groups/g/queues/t"

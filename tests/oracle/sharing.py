@@ -26,7 +26,7 @@ from tests.oracle.wire import poll
 from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, produce_fields
 from tests.unit.protocols.kafka.share_requests import acquired, share_fields
 
-from logmq.broker.queues.jobs import records_of
+from logmq.wire.jobs import records_of
 
 LOCK_MS = 2000
 """The lock time of scripts that let locks expire."""

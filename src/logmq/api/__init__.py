@@ -3,20 +3,21 @@
 All three are thin layers over one asyncio implementation, `ClientSession`. `AsyncClient` runs it on the program's event
 loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md has the reasons.
 
-    log.py, blocking.py             the public classes that block
-    asynchronous.py                 their twins for asyncio
-    blocking_jobs.py                the public classes for work queues; asynchronous_jobs.py has their twins
-    handles.py, job_handles.py      what both do in the caller's thread or task
-    runner.py                       the thread of the blocking classes
-    process.py                      the exit of multiprocessing's children
-    session.py                      what a client has open
-    transactions.py, admin.py       transactions; topics, groups and key lookup
-    workers.py, worker.py           taking and acknowledging jobs; locks.py renews their locks
-    queue_admin.py                  counting, listing, retrying and cancelling jobs
-    group_feed.py, feed.py          reading, with and without a group
-    buffer.py, sender.py            writing; routing.py chooses partitions
-    settings.py, positions.py       arguments; values.py has those of messages, timeouts.py those of deadlines
-    record.py, job_reports.py       results
-    tasks.py                        background tasks
-    kafka/                          the wire protocol
+    client.py          `logmq.Client`, the client that most programs should use
+    async_client.py    `logmq.AsyncClient`, its twin for asyncio
+    log.py             the calls that `Client` and `Broker` share
+    record.py          what the calls return; job_reports.py has the results for queues
+    arguments/         checks and converts values, positions and settings
+    session/           what a client has open, and the thread of the blocking classes
+    sending/           batches, buffers and transactions
+    reading/           fetching, with and without a consumer group
+    jobs/              the public classes for work queues, workers and their locks
+    admin/             topics, groups, queues and key lookup, over HTTP
+    kafka/             connections and requests in Kafka's protocol
+    tasks.py           background tasks
+
+Users' pickles contain the module names of record.py and job_reports.py, so these two must not move.
+
+This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is
+something else: the low-level client of the text protocol and HTTP, which has no retries or consumer groups.
 """

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
 
+from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
-from logmq.api.values import Duration, ValueCodec
 
 T_co = TypeVar("T_co", covariant=True)
 

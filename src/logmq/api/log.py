@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
 
-    from logmq.api.admin import Admin
-    from logmq.api.blocking import Topic, Transaction
-    from logmq.api.blocking_jobs import Queue, Worker
+    from logmq.api.admin.topics import Admin
+    from logmq.api.arguments.positions import Offset
+    from logmq.api.arguments.values import Duration
+    from logmq.api.client import Topic, Transaction
     from logmq.api.job_reports import QueueInfo
-    from logmq.api.positions import Offset
+    from logmq.api.jobs.blocking import Queue, Worker
     from logmq.api.record import GroupInfo, TopicInfo
-    from logmq.api.runner import SessionThread
-    from logmq.api.values import Duration
+    from logmq.api.session.runner import SessionThread
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class Log(ABC):
 
         Raises `InvalidTopicName`, or `TypeError` if `type` is not supported.
         """
-        from logmq.api.blocking import Topic  # noqa: PLC0415
+        from logmq.api.client import Topic  # noqa: PLC0415
 
         return Topic(name, type, self._time_source(), self._runner)
 
@@ -65,7 +65,7 @@ class Log(ABC):
             transaction.send(receipts, "order 7 is paid")
             transaction.consumed(message)
         """
-        from logmq.api.blocking import Transaction  # noqa: PLC0415
+        from logmq.api.client import Transaction  # noqa: PLC0415
 
         return Transaction(self._runner)
 
@@ -158,8 +158,8 @@ class Log(ABC):
         `topics` are handles, or names for values that are bytes. The other arguments are those of `Topic.jobs`, which
         is simpler if you work on one job at a time.
         """
-        from logmq.api.blocking_jobs import Worker  # noqa: PLC0415
-        from logmq.api.job_handles import work_plan  # noqa: PLC0415
+        from logmq.api.jobs.blocking import Worker  # noqa: PLC0415
+        from logmq.api.jobs.handles import work_plan  # noqa: PLC0415
 
         return Worker(work_plan(group, name, lock_time), topics, self._runner, raise_errors=raise_errors)
 
@@ -172,13 +172,13 @@ class Log(ABC):
 
         This makes no request. `topic` is a handle, or a name for values that are bytes.
         """
-        from logmq.api.blocking_jobs import Queue  # noqa: PLC0415
+        from logmq.api.jobs.blocking import Queue  # noqa: PLC0415
 
         return Queue(group, topic, self._runner)
 
     def queues(self, group: str | None = None) -> list[QueueInfo]:
         """Return the queues of `group`, or all that the user may see, sorted by group and topic."""
-        from logmq.api.queue_admin import all_queues  # noqa: PLC0415
+        from logmq.api.admin.queues import all_queues  # noqa: PLC0415
 
         return self._administer(lambda admin: all_queues(admin, group))
 

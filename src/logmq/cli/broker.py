@@ -55,8 +55,8 @@ def run_broker(flags: Mapping[str, Any]) -> int:
     from logmq.server.systems import check_system  # noqa: PLC0415
 
     check_system()
+    from logmq.loops import new_loop  # noqa: PLC0415
     from logmq.server import logs  # noqa: PLC0415
-    from logmq.server.loops import new_loop  # noqa: PLC0415
     from logmq.server.process import OwnProcess  # noqa: PLC0415
     from logmq.server.server import Server  # noqa: PLC0415
 

@@ -12,10 +12,10 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
-from logmq.api.settings import TIMEOUT_S
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, Connection, GroupMember, connect
@@ -131,7 +131,7 @@ class Follower:
         """The offset, or the end of the log if that is earlier: a restore expels members and may have shortened it."""
         if self._member.session == 0:
             return offset
-        from logmq.api.positions import extent_of  # noqa: PLC0415 - slow to load, and rarely needed
+        from logmq.api.arguments.positions import extent_of  # noqa: PLC0415 - slow to load, and rarely needed
 
         return min(offset, (await extent_of(self._cluster, self._topic, partition)).ends[partition])
 

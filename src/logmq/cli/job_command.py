@@ -21,7 +21,7 @@ from logmq.cli.terminal import visible_text
 from logmq.limits import KIB
 
 if TYPE_CHECKING:
-    from logmq.api.job_handles import HeldJob
+    from logmq.api.jobs.handles import HeldJob
 
 _PREFIX = "LOGMQ_JOB_"
 _VARIABLE_SIZE_MAX = 64 * KIB

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logmq.api.blocking import Client
+from logmq.api.client import Client
 from logmq.api.record import time_of
 from logmq.client.address import Address
 from logmq.client.errors import ServerError

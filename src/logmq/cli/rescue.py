@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import click
 import msgspec
 
-from logmq.api.asynchronous import AsyncClient
+from logmq.api.async_client import AsyncClient
 from logmq.api.record import time_of
 from logmq.broker.consuming.records import NO_TIME, records_in
 from logmq.broker.transactions.ending import marker_append

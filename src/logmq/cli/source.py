@@ -124,7 +124,7 @@ class MessageSource:
         It refuses an offset beyond the end, where this command waits or prints nothing. And behind a proxy or a tunnel,
         only the given address of a cluster may be reachable.
         """
-        from logmq.api.asynchronous import AsyncClient  # noqa: PLC0415 - not needed for values only
+        from logmq.api.async_client import AsyncClient  # noqa: PLC0415 - not needed for values only
 
         first, ends = self.streams[0], {each.index: each.high_watermark for each in self.topic.partitions}
         if any(isinstance(each.offset, int) and each.offset > ends.get(each.partition, 0) for each in self.streams):
@@ -139,7 +139,7 @@ class MessageSource:
             return False
 
     async def _from_leaders(self) -> AsyncGenerator[Batch, None]:
-        from logmq.api.asynchronous import AsyncClient  # noqa: PLC0415
+        from logmq.api.async_client import AsyncClient  # noqa: PLC0415
 
         first, partition = self.streams[0], self._only_partition
         starts: dict[int, Any] = {each.partition: each.offset for each in self.streams}

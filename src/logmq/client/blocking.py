@@ -12,7 +12,7 @@ from logmq.client.connection import CONNECT_TIMEOUT_S, SERVER, Connection, Group
 from logmq.client.replies import GroupSummary, Message, TokenSummary, TopicSummary, UserSummary
 from logmq.client.requests import Offset, Payload
 from logmq.client.streams import MessageStream
-from logmq.security.acl import Rule
+from logmq.wire.acl import Rule
 
 if TYPE_CHECKING:
     from logmq.client.transaction import Transaction

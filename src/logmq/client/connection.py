@@ -39,7 +39,7 @@ from logmq.client.requests import Offset, Payload
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import TopicPartition
-from logmq.security.acl import Rule
+from logmq.wire.acl import Rule
 
 if TYPE_CHECKING:
     from logmq.client.transaction import Transaction

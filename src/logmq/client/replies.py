@@ -26,7 +26,7 @@ from logmq.client.errors import ProtocolViolation
 from logmq.errors import InvalidRule
 from logmq.limits import GIB
 from logmq.records.frames import HEADER_SIZE
-from logmq.security.acl import Rule, parse_rule
+from logmq.wire.acl import Rule, parse_rule
 
 LINE_SIZE_MAX = 64 * 1024
 """Longer than any line except MESSAGE; more bytes without a newline are not from a broker."""

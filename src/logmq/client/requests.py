@@ -20,7 +20,7 @@ from logmq.errors import (
 )
 from logmq.limits import COMMAND_LINE_SIZE_MAX, GROUP_NAME_SIZE_MAX
 from logmq.model import check_topic_name
-from logmq.security.acl import Rule
+from logmq.wire.acl import Rule
 
 PING = b"PING\n"
 EMPTY_SEND = b"SEND\n"

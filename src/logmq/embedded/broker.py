@@ -25,8 +25,8 @@ from logmq.errors import UnknownPartition, UnknownTopic
 from logmq.model import TopicPartition
 
 if TYPE_CHECKING:
-    from logmq.api.asynchronous import AsyncLog
-    from logmq.api.runner import SessionThread
+    from logmq.api.async_client import AsyncLog
+    from logmq.api.session.runner import SessionThread
     from logmq.embedded.direct import Message
     from logmq.embedded.handles import OwnClients
 

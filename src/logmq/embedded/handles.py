@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from logmq.api.asynchronous import AsyncLog
-from logmq.api.runner import Runners
-from logmq.api.session import ClientSession, ClientSessions
-from logmq.api.settings import TIMEOUT_S
+from logmq.api.arguments.settings import TIMEOUT_S
+from logmq.api.async_client import AsyncLog
+from logmq.api.session.runner import Runners
+from logmq.api.session.session import ClientSession, ClientSessions
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed
 from logmq.client.tls import ClientTls

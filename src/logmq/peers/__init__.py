@@ -2,7 +2,6 @@
 
     wire.py           frames
     handshake.py      each side proves that it belongs to the cluster
-    failures.py       the broker's errors, as they are sent to another broker
     link.py           a connection from the caller's side: many calls at a time
     peers.py          all connections from this broker to others
     service.py        the side that answers

@@ -11,10 +11,10 @@ from typing import TypeVar, cast
 import msgspec
 
 from logmq.model import Bounds, Format, TopicPartition
-from logmq.peers.failures import EncodedError
 from logmq.peers.link import Procedure
 from logmq.storage.engine import ActiveProducer, Append, Appended, ProducerBatch
 from logmq.storage.statistics import LogStatistics
+from logmq.wire.failures import EncodedError
 
 T = TypeVar("T", ProducerBatch, ActiveProducer)
 

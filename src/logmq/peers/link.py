@@ -19,8 +19,8 @@ import msgspec
 from logmq.errors import Unavailable
 from logmq.limits import PEER_CALL_TIME_MAX_S
 from logmq.model import Octets
-from logmq.peers.failures import EncodedError, error_of
 from logmq.peers.wire import CANCEL, ERROR, BadPeer, PeerFrame, frame_of, read_frame
+from logmq.wire.failures import EncodedError, error_of
 
 Q = TypeVar("Q")
 A = TypeVar("A")

@@ -18,12 +18,12 @@ from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreach
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
 from logmq.peers.calls import APPEND, AppendPart, AppendRequest, Known
-from logmq.peers.failures import error_of
 from logmq.peers.led_appends import LedAppends
 from logmq.peers.peers import PeerClient
 from logmq.peers.routes import Routes
 from logmq.storage.calls import PendingCall
 from logmq.storage.engine import Append, AppendResult, LogStore, Node
+from logmq.wire.failures import error_of
 
 Learn: TypeAlias = Callable[[Iterable[Known]], None]
 

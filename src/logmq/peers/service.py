@@ -17,10 +17,10 @@ from logmq.errors import LogMQError, PeerUnreachable, RequestError
 from logmq.limits import PEER_REQUESTS_MAX, PEER_UNDER_WAY_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.model import Octets
-from logmq.peers.failures import failure_of
 from logmq.peers.handshake import PeerIdentity, server_handshake
 from logmq.peers.link import Procedure, decoder
 from logmq.peers.wire import CANCEL, ERROR, OK, BadPeer, PeerFrame, frame_of, read_frame
+from logmq.wire.failures import failure_of
 
 _log = logger(__name__)
 

@@ -29,11 +29,11 @@ from logmq.peers.calls import (
     TrimRequest,
     WaitRequest,
 )
-from logmq.peers.failures import failure_of
 from logmq.peers.led_appends import LedAppends
 from logmq.peers.routes import unreadable
 from logmq.peers.service import PeerService, Reply
 from logmq.storage.engine import Append, Appended, LogStore
+from logmq.wire.failures import failure_of
 
 
 def known(store: LogStore, partition: TopicPartition) -> Known:

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from logmq.security.addresses import plain_address
 from logmq.security.security import Security
 from logmq.security.session import Session
+from logmq.wire.addresses import plain_address
 
 _SHORT_NAMES: Mapping[str, str] = {
     "commonName": "CN",

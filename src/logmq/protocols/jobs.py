@@ -19,12 +19,12 @@ from contextlib import asynccontextmanager, suppress
 from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Ack, Outcome, Receipt, Taken, TakeRequest
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.security.security import Security
 from logmq.security.session import Session
+from logmq.wire.jobs import Ack, JobReceipt, Outcome, Taken, TakeRequest
 
 
 def require_work(access: Access, group: str, topics: Iterable[str]) -> None:
@@ -136,6 +136,6 @@ def returns_of(taken: Iterable[Taken]) -> list[Ack]:
     return [Ack(one.topic, one.partition, one.offsets, Outcome.RETURN, one.token) for one in taken]
 
 
-def ack_of(topic: str, receipt: Receipt, outcome: Outcome, duration_ms: int | None = None, reason: str = "") -> Ack:
+def ack_of(topic: str, receipt: JobReceipt, outcome: Outcome, duration_ms: int | None = None, reason: str = "") -> Ack:
     """The acknowledgement of the job that a receipt names."""
     return Ack(topic, receipt.partition, [receipt.offset], outcome, receipt.token, duration_ms, reason)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logmq.security.acl import Operation, ResourceType, parse_operation, parse_type, word_of
+from logmq.wire.acl import Operation, ResourceType, parse_operation, parse_type, word_of
 
 
 class Right(NamedTuple):

@@ -19,8 +19,8 @@ from logmq.errors import (
 )
 from logmq.limits import ACCESS_KNOWN_MAX
 from logmq.security.access_rules import Authorizer
-from logmq.security.acl import CLUSTER_NAME, OPERATIONS, Operation, ResourceType, named, word_of
-from logmq.security.principals import ANONYMOUS, Principal
+from logmq.wire.acl import CLUSTER_NAME, OPERATIONS, Operation, ResourceType, named, word_of
+from logmq.wire.principals import ANONYMOUS, Principal
 
 __all__ = ["ALL", "CLUSTER_NAME", "NOTHING", "Access", "Operation", "ResourceType", "RuledAccess"]
 

@@ -10,8 +10,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
-from logmq.security.acl import EVERYONE, WILDCARD, Operation, Pattern, Permission, ResourceType, Rule
-from logmq.security.principals import Principal
+from logmq.wire.acl import EVERYONE, WILDCARD, Operation, Pattern, Permission, ResourceType, Rule
+from logmq.wire.principals import Principal
 
 _IMPLIED = {
     Operation.DESCRIBE: frozenset(

@@ -19,8 +19,8 @@ from logmq.clock import Clock
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE, AUDIT_SUMMARY_INTERVAL_S
 from logmq.log_relay import logger
 from logmq.metrics import AuditMetrics
-from logmq.security.principals import Principal
 from logmq.security.tokens import without_tokens
+from logmq.wire.principals import Principal
 
 _log = logger("logmq.audit")
 _SHOWN_SIZE_MAX = 256

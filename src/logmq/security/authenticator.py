@@ -16,11 +16,11 @@ from logmq.metrics import LoginMetrics
 from logmq.security.credentials import Credential, Mechanism
 from logmq.security.failures import Failures
 from logmq.security.hashing import Hashing, KnownPasswords
-from logmq.security.principals import Principal
 from logmq.security.scram import ScramServer
 from logmq.security.session import Method
 from logmq.security.tokens import Token, Tokens
 from logmq.security.users import Users
+from logmq.wire.principals import Principal
 
 
 class Authenticator:

@@ -21,8 +21,8 @@ from logmq.errors import InvalidQuota
 from logmq.limits import QUOTA_RATE_MAX, QUOTA_USERS_MAX
 from logmq.metrics import QuotaMetrics, ThrottleMetrics
 from logmq.security.buckets import Bucket
-from logmq.security.principals import ANONYMOUS, Principal
 from logmq.storage.engine import Meta
+from logmq.wire.principals import ANONYMOUS, Principal
 
 _KIND = "quota"
 _DEFAULT = "default"

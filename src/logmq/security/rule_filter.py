@@ -8,9 +8,9 @@ from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from logmq.errors import InvalidRule
-from logmq.security.acl import WILDCARD, Operation, Pattern, Permission, ResourceType, Rule
-from logmq.security.addresses import plain_address
-from logmq.security.principals import Principal
+from logmq.wire.acl import WILDCARD, Operation, Pattern, Permission, ResourceType, Rule
+from logmq.wire.addresses import plain_address
+from logmq.wire.principals import Principal
 
 
 class NameMatch(IntEnum):

@@ -15,18 +15,18 @@ from logmq.log_relay import logger
 from logmq.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
 from logmq.security.access import ALL, NOTHING, Access, Operation, ResourceType, RuledAccess
 from logmq.security.access_rules import AccessRules, Authorizer
-from logmq.security.addresses import plain_address
 from logmq.security.audit import Audit
 from logmq.security.authenticator import Authenticator
 from logmq.security.hashing import Hashing
 from logmq.security.live_sessions import LiveSessions
-from logmq.security.principals import ANONYMOUS, Principal
 from logmq.security.quotas import Quotas
 from logmq.security.rule_store import RuleStore
 from logmq.security.session import Method, Session
 from logmq.security.tokens import Tokens
 from logmq.security.users import Users
 from logmq.storage.engine import Meta
+from logmq.wire.addresses import plain_address
+from logmq.wire.principals import ANONYMOUS, Principal
 
 _log = logger(__name__)
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from enum import StrEnum
 
 from logmq.security.access import Access, Operation, ResourceType
-from logmq.security.principals import ANONYMOUS, Principal
 from logmq.security.quotas import RateLimits
+from logmq.wire.principals import ANONYMOUS, Principal
 
 
 class Method(StrEnum):

@@ -18,8 +18,8 @@ from logmq.errors import InvalidPassword, InvalidUserName, TooManyUsers, Unknown
 from logmq.limits import PASSWORD_SIZE_MAX, PASSWORD_SIZE_MIN, USER_COUNT_MAX, USER_NAME_SIZE_MAX
 from logmq.security.credentials import Credential, Mechanism
 from logmq.security.hashing import Hashing
-from logmq.security.principals import ANONYMOUS
 from logmq.storage.engine import Meta
+from logmq.wire.principals import ANONYMOUS
 
 KIND = "user"
 _NAME = re.compile(rf"[A-Za-z0-9._@+-]{{1,{USER_NAME_SIZE_MAX}}}")

@@ -13,7 +13,7 @@ from typing import Any
 
 from logmq.config import Config, show_address
 from logmq.errors import InvalidConfig, StartupError
-from logmq.security.addresses import plain_address
+from logmq.wire.addresses import plain_address
 
 _BACKLOG = 1024
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import cast
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Outcome
+from logmq.wire.jobs import Outcome
 
 
 def connected_workers(broker: BrokerCore) -> set[str]:

@@ -17,7 +17,6 @@ from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import StartupError
 from logmq.limits import USER_TOKENS_MAX
-from logmq.security.acl import parse_rule
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS
@@ -26,6 +25,7 @@ from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import LogStore
 from logmq.storage.objects.connecting import connect
+from logmq.wire.acl import parse_rule
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from tests.oracle.wire import poll
 from tests.ports import free_ports
 from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, produce_fields
 
-from logmq.broker.queues.jobs import records_of
+from logmq.wire.jobs import records_of
 
 HERE = Path(__file__).parent
 PARTITION_COUNT = 3

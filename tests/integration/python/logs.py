@@ -85,7 +85,8 @@ class Awaited:
         return [self._wrapped(one) for one in result] if type(result) is list else self._wrapped(result)
 
     def _wrapped(self, result: Any) -> Any:
-        return Awaited(result, self._loop) if type(result).__module__.startswith("logmq.api.asynchronous") else result
+        is_asynchronous = type(result).__module__ in {"logmq.api.async_client", "logmq.api.jobs.asynchronous"}
+        return Awaited(result, self._loop) if is_asynchronous else result
 
 
 def until(is_so: Callable[[], object]) -> None:

@@ -12,7 +12,7 @@ from tests.integration.python.logs import opened, until
 from tests.ports import free_ports, refusing_address
 
 import logmq
-from logmq.api import timeouts
+from logmq.api.session import timeouts
 from logmq.testing import Broker
 
 

@@ -20,12 +20,12 @@ from tests.integration.python.test_hosts import add_root
 from tests.ports import free_ports, refusing_address
 
 import logmq
-from logmq.api import group_feed
 from logmq.api.kafka.cluster import CoordinatorClient
+from logmq.api.reading import group_feed
 from logmq.client import Client as TextClient
 from logmq.client import connect
-from logmq.security.acl import parse_rule
 from logmq.testing import Broker
+from logmq.wire.acl import parse_rule
 
 
 @pytest.fixture

@@ -234,7 +234,7 @@ def test_greenlets_wait_without_blocking_each_other(broker: logmq.Broker, name: 
         topic = logmq.Client("localhost:{broker.port}").topic("{name}", type=int)
         reader = gevent.spawn(lambda: sum(one.value for one in itertools.islice(topic.subscribe("{name}"), 50)))
         gevent.joinall([gevent.spawn(topic.send, number) for number in range(50)], raise_error=True)
-        runners = [one for one in gc.get_objects() if type(one).__module__ == "logmq.api.runner"]
+        runners = [one for one in gc.get_objects() if type(one).__module__ == "logmq.api.session.runner"]
         print(reader.get(), asyncio._get_running_loop(), [type(one).__name__ for one in runners].count("SessionThread"))
     """
     broker.create_topic(name)
@@ -312,7 +312,9 @@ def test_imports_are_light() -> None:
             print(loaded("logmq.api.", "logmq.client"))
         else:
             logmq.Client().topic("orders")
-            print(loaded("logmq.storage", "logmq.protocols", "kio"))
+            logmq.AsyncClient, logmq.Job, logmq.AsyncJob, logmq.QueueInfo
+            server = ("server", "protocols", "broker", "security", "peers", "storage", "embedded")
+            print(loaded("kio", *(f"logmq.{package}" for package in server)))
     """
     assert run([*program(text), "Broker"]) == (0, "['logmq.version']\n['logmq.api.log']\n")
     assert run([*program(text), "Client"]) == (0, "['logmq.version']\n[]\n")

@@ -23,13 +23,13 @@ from tests.integration.python.test_jobs import counts, filled
 
 import logmq
 from logmq.api.kafka.job_links import JobLinks
-from logmq.broker.queues.jobs import TakeRequest
 from logmq.client import Client as TextClient
 from logmq.client.errors import ConnectionLost
 from logmq.client.http_link import HttpLink
-from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
-from logmq.security.acl import parse_rule
 from logmq.testing import Broker
+from logmq.wire.acl import parse_rule
+from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.jobs import TakeRequest
 
 
 @pytest.fixture(scope="module")

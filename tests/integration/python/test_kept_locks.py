@@ -25,10 +25,10 @@ from tests.integration.python.test_jobs import counts, filled
 import logmq
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
-from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest
 from logmq.client.address import Address
-from logmq.protocols.kafka.job_messages import JobsRequest
 from logmq.testing import Broker
+from logmq.wire.job_messages import JobsRequest
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
 
 LOCK_MS = 600
 

@@ -22,7 +22,6 @@ from logmq.broker.cluster import Peering
 from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError, PeerUnreachable, RequestError, Unavailable
 from logmq.model import TopicPartition
-from logmq.peers.failures import error_of, failure_of
 from logmq.peers.link import PeerResponse, Procedure, decoder
 from logmq.peers.service import PeerService
 from logmq.protocols.kafka.api import APIS
@@ -38,6 +37,7 @@ from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Meta, Node
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.store import LocalStore
+from logmq.wire.failures import error_of, failure_of
 
 _KEYS = {api.name: api.key for api in APIS.values()}
 _PEER_TIMEOUT_S = 2.0

@@ -14,12 +14,12 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.producing import contents
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.jobs import Ack, JobState, Outcome, Receipt, TakeRequest
 from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
 from logmq.model import Format, TopicPartition
 from logmq.records.job_headers import DEDUP_ID, DUE
 from logmq.storage.calls import all_stored
+from logmq.wire.jobs import Ack, JobReceipt, JobState, Outcome, TakeRequest
 
 GROUP, TOPIC, DEAD = "workers", "jobs", "dlq.jobs.workers"
 PARTITION_COUNT = 3
@@ -78,7 +78,7 @@ class Clients:
         self._choose = choose
         self._count = 0
         self._due_ms: dict[bytes, int] = {}
-        self._in_hand: dict[str, list[tuple[Receipt, Handout]]] = {}
+        self._in_hand: dict[str, list[tuple[JobReceipt, Handout]]] = {}
         """The jobs that each worker has yet to acknowledge."""
 
     async def prepare(self) -> None:
@@ -176,9 +176,9 @@ class Clients:
                 is_early = self._due_ms.get(value, 0) > self._clock.latest_ms
                 handout = Handout(value, attempt, asked_s, self._clock.monotonic(), asked_s + LOCK_S, is_early)
                 self.history.handouts.append(handout)
-                self._in_hand[name].append((Receipt(taken.partition, offset, taken.token), handout))
+                self._in_hand[name].append((JobReceipt(taken.partition, offset, taken.token), handout))
 
-    async def _handle(self, broker: BrokerCore, name: str, job: Receipt, handout: Handout) -> None:
+    async def _handle(self, broker: BrokerCore, name: str, job: JobReceipt, handout: Handout) -> None:
         actions = {"done": 60, "retry": 15, "reject": 10, "return": 4, "extend": 4, "die": 4, "stall": 1}
         (action,) = ["done"] if self.is_calm else self._random.choices(list(actions), list(actions.values()))
         await asyncio.sleep(LOCK_S + 0.5 if action == "stall" else self._random.uniform(0, 0.05))
@@ -201,7 +201,7 @@ class Clients:
         else:
             ending.confirmed_s = self._clock.monotonic()
 
-    async def _acknowledge(self, broker: BrokerCore, name: str, job: Receipt, outcome: Outcome) -> None:
+    async def _acknowledge(self, broker: BrokerCore, name: str, job: JobReceipt, outcome: Outcome) -> None:
         partition, offset, token = job
         (error,) = await broker.queues.acknowledge(GROUP, name, [Ack(TOPIC, partition, [offset], outcome, token)])
         if error is not None:

@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from logmq.api.arguments.settings import seeds_of
+from logmq.api.arguments.values import ValueCodec
 from logmq.api.kafka.batches import ClientProducer, RecordOrigin, decode_batches, encode_batch
 from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.record import time_of
-from logmq.api.settings import seeds_of
-from logmq.api.values import ValueCodec
-from logmq.broker.producing.partitioner import PARTITIONERS
 from logmq.errors import Damaged, UnreadableBatch
 from logmq.records.records import BatchRecord, batch_of, decode, encode
+from logmq.wire.partitioner import PARTITIONERS
 
 SOURCE = RecordOrigin("orders", 0, 0)
 FIELDS = st.none() | st.binary(max_size=8) | st.sampled_from([63, 64, 8191, 8192, 20_000]).map(bytes)

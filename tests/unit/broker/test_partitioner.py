@@ -8,7 +8,8 @@ import pytest
 from aiokafka.partitioner import murmur2 as aiokafka_murmur2
 
 from logmq.broker.producing import partitioner
-from logmq.broker.producing.partitioner import Choice, Partitioner, murmur2, partition_of
+from logmq.broker.producing.partitioner import Choice, Partitioner
+from logmq.wire.partitioner import murmur2, partition_of
 
 
 @pytest.mark.parametrize(

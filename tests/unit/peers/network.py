@@ -16,7 +16,6 @@ from logmq.broker.cluster import Peering
 from logmq.broker.tables.routing import Router
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, Unavailable
 from logmq.model import Bounds, Octets, TopicPartition
-from logmq.peers.failures import EncodedError, error_of, failure_of
 from logmq.peers.link import PeerResponse, Procedure, decoder
 from logmq.peers.routed_store import RoutedStore
 from logmq.peers.routes import Routes
@@ -32,6 +31,7 @@ from logmq.storage.engine import (
     Node,
 )
 from logmq.storage.statistics import LogStatistics
+from logmq.wire.failures import EncodedError, error_of, failure_of
 
 
 class Network:

@@ -17,12 +17,12 @@ import uvloop
 from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, PeerUnreachable, RequestError, Unavailable
 from logmq.limits import PEER_HEADER_SIZE_MAX
 from logmq.peers import MAGIC, handshake, peers
-from logmq.peers.failures import EncodedError, error_of, failure_of
 from logmq.peers.handshake import PeerIdentity
 from logmq.peers.link import Procedure
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService, Reply
 from logmq.storage.engine import Node
+from logmq.wire.failures import EncodedError, error_of, failure_of
 
 SECRET = bytes(range(32))
 

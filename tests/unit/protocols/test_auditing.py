@@ -29,8 +29,8 @@ from logmq.protocols.http.routes import API_ROUTES
 from logmq.protocols.ingest import ClientOrigin, open_topic
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.sasl import Sasl
-from logmq.security.principals import Principal
 from logmq.security.session import Method
+from logmq.wire.principals import Principal
 
 PASSWORD = "correct horse battery"
 

@@ -10,9 +10,9 @@ from tests.unit.protocols.text_session import Session, connect
 
 from logmq.config import Config
 from logmq.limits import LOGIN_ATTEMPTS_MAX, LOGIN_TIME_MAX_S
-from logmq.security.acl import parse_rule
-from logmq.security.principals import Principal
 from logmq.security.session import Method
+from logmq.wire.acl import parse_rule
+from logmq.wire.principals import Principal
 
 PASSWORD = b"correct horse"
 REFUSED = b"ERR NOT_AUTHENTICATED log in first: AUTH <user> <password>\n"

@@ -16,12 +16,12 @@ from tests.unit.protocols.text_broker import settle, start_broker
 from tests.unit.protocols.text_session import Session
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import JobState
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import DiskFull
 from logmq.protocols.text.gathering import Gatherer
 from logmq.security.rule_filter import EVERY_RULE
+from logmq.wire.jobs import JobState
 
 
 @pytest.fixture

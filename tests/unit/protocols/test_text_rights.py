@@ -14,9 +14,9 @@ from tests.unit.protocols.text_session import CONFIG, FakeTransport
 from logmq.config import Config
 from logmq.protocols.text.commands import COMMANDS as TABLE
 from logmq.protocols.text.connection import TextConnection
-from logmq.security.principals import Principal
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.security.session import Method
+from logmq.wire.principals import Principal
 
 RIGHTS = {command.name: command.rights for command in TABLE.values()}
 

@@ -15,8 +15,8 @@ from logmq.errors import (
 )
 from logmq.security.access import ALL, Operation, ResourceType, RuledAccess
 from logmq.security.access_rules import AccessRules, Authorizer
-from logmq.security.acl import OPERATIONS, parse_rule
-from logmq.security.principals import Principal
+from logmq.wire.acl import OPERATIONS, parse_rule
+from logmq.wire.principals import Principal
 
 ALICE = Principal("alice")
 

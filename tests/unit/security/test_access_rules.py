@@ -9,8 +9,8 @@ import pytest
 from tests.simulation.seeds import more_at_length
 
 from logmq.security.access_rules import AccessRules
-from logmq.security.acl import OPERATIONS, Operation, Pattern, Permission, ResourceType, Rule, parse_rule
-from logmq.security.principals import Principal
+from logmq.wire.acl import OPERATIONS, Operation, Pattern, Permission, ResourceType, Rule, parse_rule
+from logmq.wire.principals import Principal
 
 ALICE, BOB = Principal("alice"), Principal("bob")
 HOSTS = ["10.0.0.7", "10.0.0.8"]

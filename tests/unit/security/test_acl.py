@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logmq.errors import InvalidRule
-from logmq.security.acl import (
+from logmq.security.rule_filter import RuleFilter
+from logmq.wire.acl import (
     CLUSTER_NAME,
     OPERATIONS,
     Operation,
@@ -17,9 +18,8 @@ from logmq.security.acl import (
     Rule,
     parse_rule,
 )
-from logmq.security.addresses import plain_address
-from logmq.security.principals import Principal
-from logmq.security.rule_filter import RuleFilter
+from logmq.wire.addresses import plain_address
+from logmq.wire.principals import Principal
 
 ALICE = Principal("alice")
 

@@ -12,7 +12,7 @@ from tests.unit.security.surroundings import HandClock
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE
 from logmq.metrics import AuditMetrics
 from logmq.security.audit import Audit
-from logmq.security.principals import ANONYMOUS, Principal
+from logmq.wire.principals import ANONYMOUS, Principal
 
 
 @dataclass(frozen=True)

@@ -14,8 +14,8 @@ from logmq.errors import TooManyLogins
 from logmq.limits import LOGIN_FAILURE_TIME_S, LOGIN_FAILURES_OF_ADDRESS, LOGINS_WAITING_MAX, PASSWORD_SIZE_MAX
 from logmq.security.authenticator import Authenticator, ScramConversation
 from logmq.security.credentials import Credential, Mechanism
-from logmq.security.principals import Principal
 from logmq.security.security import Security
+from logmq.wire.principals import Principal
 
 PASSWORD = "correct horse"
 HERE = "10.0.0.1"

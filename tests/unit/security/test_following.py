@@ -13,9 +13,9 @@ from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import Unavailable
 from logmq.security import security as module
-from logmq.security.principals import Principal
 from logmq.security.security import Security
 from logmq.storage.engine import Meta
+from logmq.wire.principals import Principal
 
 
 class SharedEntries(EntriesInMemory):

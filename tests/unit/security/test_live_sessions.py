@@ -7,9 +7,9 @@ from collections.abc import Callable
 from logmq.limits import SESSION_CHECK_INTERVAL_S
 from logmq.security.access import ALL
 from logmq.security.live_sessions import LiveSessions
-from logmq.security.principals import Principal
 from logmq.security.quotas import RateLimits
 from logmq.security.session import Method, Session
+from logmq.wire.principals import Principal
 
 
 class Desk:

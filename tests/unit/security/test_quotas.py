@@ -14,9 +14,9 @@ from logmq.errors import InvalidQuota
 from logmq.limits import QUOTA_RATE_MAX
 from logmq.metrics import QuotaMetrics
 from logmq.security import quotas as module
-from logmq.security.principals import Principal
 from logmq.security.quotas import Quota, Quotas
 from logmq.storage.engine import Meta
+from logmq.wire.principals import Principal
 
 ALICE, BOB = Principal("alice"), Principal("bob")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from logmq.security.acl import Operation, Pattern, Permission, ResourceType, parse_rule
-from logmq.security.principals import Principal
 from logmq.security.rule_filter import EVERY_RULE, NameMatch, RuleFilter, exactly
+from logmq.wire.acl import Operation, Pattern, Permission, ResourceType, parse_rule
+from logmq.wire.principals import Principal
 
 RULES = [
     parse_rule(text)

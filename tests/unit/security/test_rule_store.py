@@ -9,10 +9,10 @@ import pytest
 
 from logmq.errors import StartupError, TooManyRules, Unavailable
 from logmq.security.access_rules import AccessRules, Authorizer
-from logmq.security.acl import parse_rule
 from logmq.security.rule_filter import EVERY_RULE, RuleFilter, exactly
 from logmq.security.rule_store import RuleStore
 from logmq.storage.engine import Meta
+from logmq.wire.acl import parse_rule
 
 READ = parse_rule("allow alice read topic:orders")
 WRITE = parse_rule("deny User:* write topic:audit.* 10.0.0.7")

@@ -1,4 +1,4 @@
-"""Connections for the requests of workers, which `protocols/kafka/job_messages.py` describes.
+"""Connections for the requests of workers, which `wire/job_messages.py` describes.
 
 A broker answers the requests of a connection one after the other, and these wait for jobs or for the disk. So each one
 has a connection to itself while it is under way, and a worker that does one thing at a time needs only one.
@@ -21,8 +21,7 @@ from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.errors import LogMQError
-from logmq.protocols.kafka.api import ACKNOWLEDGE_JOBS, TAKE_JOBS
-from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
+from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest, JobsResponse
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(JobsResponse)

@@ -1,4 +1,4 @@
-"""The partitions of many keys at once, as broker/producing/partitioner.py finds that of one.
+"""The partitions of many keys at once, as wire/partitioner.py finds that of one.
 
 In Python, murmur2 of one key takes longer than all the rest of sending a message. So keys of equal length are hashed
 together: each gets a lane of 64 bits in one large integer, and every step of the hash is one operation on it. The upper
@@ -12,7 +12,7 @@ from array import array
 from collections import defaultdict
 from collections.abc import Sequence
 
-from logmq.broker.producing.partitioner import PARTITIONERS, KeyHash
+from logmq.wire.partitioner import PARTITIONERS, KeyHash
 
 _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995

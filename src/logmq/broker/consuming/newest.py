@@ -13,13 +13,13 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.key_index import KeyIndex
 from logmq.broker.consuming.keys import is_small, keys_of
 from logmq.broker.consuming.reading import read
-from logmq.broker.producing.partitioner import PARTITIONERS
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.records import BatchRecord, record_at
 from logmq.turns import in_turns
+from logmq.wire.partitioner import PARTITIONERS
 
 _FIRST_STEP = 1_000
 _GROWTH = 4

@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.keys import keys_of
 from logmq.broker.consuming.reading import read
-from logmq.broker.producing.partitioner import PARTITIONERS, KeyHash, crc32_partition_of, partition_of
 from logmq.clock import Clock
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.turns import in_turns
+from logmq.wire.partitioner import PARTITIONERS, KeyHash, crc32_partition_of, partition_of
 
 _PARTITION_COUNT = 8
 _RECORD_COUNT = 32

@@ -6,9 +6,9 @@
                        retried, or the lock expired        rejected, or no attempts left
 
 All queues of a group belong to one broker, the leader of the group's partition of `__share_group_state`. A queue keeps
-only offsets; the messages stay in their topic, and are read when a worker takes them.
+only offsets; the messages stay in their topic, and are read when a worker takes them. `wire/jobs.py` has what
+workers and tools send and receive.
 
-    jobs.py          what workers and tools send and receive
     queues.py        the operations, which work on any broker of a cluster
     registry.py      which queues exist, kept in Meta
     coordinator.py   the queues of one partition of the internal topic: loading, creating, long polls

@@ -14,13 +14,13 @@ from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
 from logmq.broker.queues.held_back import HeldJobs
 from logmq.broker.queues.holds import problems_of
 from logmq.broker.queues.job_list import NEVER, Columns, JobList
-from logmq.broker.queues.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state import Buried, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
 from logmq.turns import in_turns
+from logmq.wire.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 
 _RETRIED, _CANCELLED = "retried", "cancelled"
 _LISTED_PER_STEP = 20

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from logmq.broker.groups.reports import SHARE
 from logmq.broker.queues import admin
-from logmq.broker.queues.jobs import Ack, JobId, JobState, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue, QueueContext
 from logmq.broker.queues.recovery import Recovery, restore_settings
 from logmq.broker.queues.registry import Registration
@@ -40,6 +39,7 @@ from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 from logmq.turns import in_turns, uninterrupted
+from logmq.wire.jobs import Ack, JobId, JobState, Taken, TakeRequest
 
 _LETTERS_INTERVAL_S = 10.0
 """How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""

@@ -22,7 +22,6 @@ from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.holds import age_max_ms
 from logmq.broker.queues.job_list import NEVER, Columns
-from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letter_topics import dead_letter_topic, is_name_taken, settings_for
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
@@ -46,6 +45,7 @@ from logmq.records.records import BatchRecord, batch_of, encode_fields
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, ProducerBatch
 from logmq.storage.waiters import set_outcome
+from logmq.wire.jobs import JobId
 
 REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"

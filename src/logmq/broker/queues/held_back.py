@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from logmq.broker.queues.backlog import Backlog
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
-from logmq.broker.queues.jobs import JobState
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.scanning import Found, Message, Run, scan
 from logmq.broker.queues.state import Range, Sought
@@ -21,6 +20,7 @@ from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
 from logmq.limits import QUEUE_READ_AHEAD_COUNT, READ_SIZE
 from logmq.records.batches import CONTROL, TRANSACTIONAL
 from logmq.records.markers import is_commit
+from logmq.wire.jobs import JobState
 
 
 class HeldJobs:

@@ -18,7 +18,6 @@ from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.held_back import HeldBack
 from logmq.broker.queues.isolation import Isolation
 from logmq.broker.queues.job_list import NEVER, Columns
-from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window, damaged_range
@@ -35,6 +34,7 @@ from logmq.errors import (
 from logmq.limits import QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.wire.jobs import JobId
 
 ReadMessages = Callable[[int, list[int]], Awaitable[dict[int, BatchRecord | None]]]
 """See `DeadLetters.messages`."""

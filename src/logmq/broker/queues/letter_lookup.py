@@ -12,13 +12,13 @@ import asyncio
 from collections.abc import Mapping
 
 from logmq.broker.queues.job_list import JobList
-from logmq.broker.queues.jobs import JobId
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.state import Destination, PartitionState, QueueState
 from logmq.errors import UnknownTopic
 from logmq.limits import READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.wire.jobs import JobId
 
 HEADER_PREFIX = "__dlq.errors."
 """Of the headers that a dead letter gets. All but `timestamp` are those of Kafka (KIP-1191)."""

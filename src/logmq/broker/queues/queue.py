@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.broker.queues.job_list import NEVER, Columns
-from logmq.broker.queues.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.state import (
@@ -57,6 +56,7 @@ from logmq.limits import (
 from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
+from logmq.wire.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore

@@ -13,20 +13,6 @@ from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
 from logmq.broker.queues.coordinator import QueueCoordinator
 from logmq.broker.queues.holds import Holds, Starts
-from logmq.broker.queues.jobs import (
-    NOT_READY,
-    NOT_RUNNING,
-    Ack,
-    JobId,
-    JobReport,
-    JobState,
-    Outcome,
-    QueueReport,
-    Taken,
-    TakeRequest,
-    check_range,
-    check_take,
-)
 from logmq.broker.queues.letter_topics import automatic_topics_of
 from logmq.broker.queues.queue import RANDOM, TOKEN_MIN, QueueContext, shortened, unknown_attempt
 from logmq.broker.queues.reading import JobReader
@@ -55,9 +41,23 @@ from logmq.limits import (
     ROUTE_TIME_MAX_S,
 )
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC, TopicMetadata, TopicPartition
-from logmq.peers.failures import EncodedError, error_of, failure_of
 from logmq.storage.engine import LogStore
 from logmq.turns import in_turns, uninterrupted
+from logmq.wire.failures import EncodedError, error_of, failure_of
+from logmq.wire.jobs import (
+    NOT_READY,
+    NOT_RUNNING,
+    Ack,
+    JobId,
+    JobReport,
+    JobState,
+    Outcome,
+    QueueReport,
+    Taken,
+    TakeRequest,
+    check_range,
+    check_take,
+)
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
-from logmq.broker.queues.jobs import records_of
 from logmq.broker.queues.split import Split, body_of
 from logmq.broker.queues.state import Anchor, Range
 from logmq.broker.reporting.counts import GapCache
@@ -30,6 +29,7 @@ from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode
 from logmq.storage.conversion import NO_TIME
 from logmq.storage.engine import Chunk
 from logmq.turns import Turns
+from logmq.wire.jobs import records_of
 
 if TYPE_CHECKING:
     from logmq.broker.broker import BrokerCore

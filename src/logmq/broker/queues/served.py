@@ -7,7 +7,6 @@ import asyncio
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.dead_letters import DeadLetters
 from logmq.broker.queues.intake import READ_FAILURES, Intake
-from logmq.broker.queues.jobs import Ack, JobId, Outcome, Taken, TakeRequest
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
 from logmq.broker.queues.split import reason_for
@@ -16,6 +15,7 @@ from logmq.errors import LogMQError, UnknownPartition
 from logmq.model import Format, TopicMetadata
 from logmq.records.records import encode
 from logmq.turns import in_turns
+from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
 
 
 class Handout:

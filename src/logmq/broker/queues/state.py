@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
-from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.limits import JOB_ENDINGS_KEPT_MAX
+from logmq.wire.jobs import JobState, Outcome
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -12,8 +12,8 @@ from logmq.cli.options import OutputFormat, format_option
 from logmq.cli.terminal import print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.security.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
-from logmq.security.principals import Principal
+from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
+from logmq.wire.principals import Principal
 
 
 @click.group(cls=CommandGroup)

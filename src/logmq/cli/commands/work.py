@@ -14,9 +14,9 @@ from typing import Any
 
 import click
 
-from logmq.api.asynchronous import AsyncClient
-from logmq.api.asynchronous_jobs import AsyncJob, AsyncWorker
-from logmq.api.settings import TIMEOUT_S
+from logmq.api.arguments.settings import TIMEOUT_S
+from logmq.api.async_client import AsyncClient
+from logmq.api.jobs.asynchronous import AsyncJob, AsyncWorker
 from logmq.api.tasks import Changes, Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from logmq.protocols.rights import Rights, needs
+from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS
 
 # The keys of the APIs that code outside the table treats specially.
 PRODUCE = 0
@@ -23,8 +24,6 @@ SASL_HANDSHAKE = 17
 API_VERSIONS = 18
 SASL_AUTHENTICATE = 36
 SHARE_FETCH = 78
-TAKE_JOBS = 10_000
-ACKNOWLEDGE_JOBS = 10_001
 
 
 class Audited(NamedTuple):

@@ -8,8 +8,8 @@ from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.audit import ActorBefore
-from logmq.security.principals import Principal
 from logmq.turns import in_turns
+from logmq.wire.principals import Principal
 
 _REFUSALS = frozenset(
     {

@@ -34,7 +34,6 @@ from logmq.protocols.kafka.api import (
     SASL_HANDSHAKE,
     SHARE_FETCH,
     SYNC_GROUP,
-    TAKE_JOBS,
 )
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
@@ -43,6 +42,7 @@ from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
 from logmq.protocols.kafka.intake import Intake, Reservation
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.security.buckets import Bucket
+from logmq.wire.job_messages import TAKE_JOBS
 
 T = TypeVar("T")
 

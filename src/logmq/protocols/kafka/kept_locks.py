@@ -20,11 +20,11 @@ from typing import Any, NamedTuple, cast
 from weakref import WeakKeyDictionary
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Ack, Outcome, Taken
 from logmq.errors import InvalidJobRequest, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.context import KafkaContext
+from logmq.wire.jobs import Ack, Outcome, Taken
 
 _PROBE_INTERVAL_MAX_S = 30
 _TCP_INFO = struct.Struct("=BxBB52xI")

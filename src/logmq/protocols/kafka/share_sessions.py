@@ -16,7 +16,6 @@ from kio.schema.errors import ErrorCode
 from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Ack, Outcome
 from logmq.errors import LogMQError
 from logmq.limits import GROUPS_SIZE_MAX, KIB
 from logmq.model import TopicMetadata, TopicPartition
@@ -24,6 +23,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.share_messages import ShareRequest
 from logmq.protocols.kafka.topic_ids import TopicsById
+from logmq.wire.jobs import Ack, Outcome
 
 OPENING_EPOCH = 0
 CLOSING_EPOCH = -1

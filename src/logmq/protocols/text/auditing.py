@@ -9,8 +9,8 @@ from logmq.errors import AuthenticationFailed, LogMQError, NotAuthorized, TooMan
 from logmq.protocols.text.commands import command_of
 from logmq.protocols.text.requests import AddToken, Authenticate, Cancel, ChangeRule, DropToken, Request
 from logmq.security.audit import ActorBefore, Audit
-from logmq.security.principals import Principal
 from logmq.security.session import Session
+from logmq.wire.principals import Principal
 
 
 def audit_done(audit: Audit, session: Session, principal: Principal, request: Request) -> None:

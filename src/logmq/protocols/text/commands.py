@@ -69,7 +69,7 @@ from logmq.protocols.text.requests import (
     SetPassword,
 )
 from logmq.security.access import Access
-from logmq.security.acl import CLUSTER_NAME, ResourceType, parse_rule
+from logmq.wire.acl import CLUSTER_NAME, ResourceType, parse_rule
 
 Parsed: TypeAlias = Request | AnnouncedWrite
 

@@ -19,7 +19,6 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
 from logmq.log_relay import logger
@@ -31,6 +30,7 @@ from logmq.protocols.text.job_arguments import CACHED_LINE_COUNT, parse_queue
 from logmq.protocols.text.requests import Done, Take
 from logmq.protocols.text.working import known_error
 from logmq.security.access import Access
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 
 _log = logger(__name__)
 

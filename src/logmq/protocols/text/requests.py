@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicPartition
-from logmq.security.acl import Rule
+from logmq.wire.acl import Rule
 
 
 class Edge(Enum):

@@ -11,7 +11,6 @@ from base64 import b64encode
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
-from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
 from logmq.errors import LogMQError
 from logmq.limits import KIB
 from logmq.log_relay import logger
@@ -21,6 +20,7 @@ from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.producing import Refusal
 from logmq.protocols.text.requests import Cancel, Done, Extend, Reject, Request, Retry, Take
+from logmq.wire.jobs import JobId, JobReceipt, Outcome, Taken, TakeRequest
 
 _log = logger(__name__)
 
@@ -136,7 +136,7 @@ async def change_job(context: TextContext, request: Done | Retry | Reject | Exte
         async with opening(context.broker, context.security, context.session, group, topic):
             await queues.cancel(group, topic, [JobId.parse(request.job)])
         return OK
-    receipt = Receipt.parse(request.receipt)
+    receipt = JobReceipt.parse(request.receipt)
     match request:
         case Done():
             ack = ack_of(topic, receipt, Outcome.DONE)

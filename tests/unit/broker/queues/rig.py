@@ -20,7 +20,6 @@ from logmq.broker.consuming.reading import find_records
 from logmq.broker.producing import contents
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues import queue
-from logmq.broker.queues.jobs import Ack, JobId, Outcome, QueueReport, TakeRequest
 from logmq.config import Config, SyncMode
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord
@@ -31,6 +30,7 @@ from logmq.storage.local.names import META
 from logmq.storage.local.recovery.found_topics import find_topics
 from logmq.storage.local.store import LocalStore
 from logmq.testing.faults import Faults, with_faults
+from logmq.wire.jobs import Ack, JobId, Outcome, QueueReport, TakeRequest
 
 GROUP, TOPIC, DEAD = "mailers", "emails", "dlq.emails.mailers"
 

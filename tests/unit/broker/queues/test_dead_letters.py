@@ -8,11 +8,11 @@ import pytest
 from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.jobs import Ack, JobId, JobState, Outcome
 from logmq.broker.queues.letter_topics import dead_letter_topic
 from logmq.errors import InvalidSetting
 from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
+from logmq.wire.jobs import Ack, JobId, JobState, Outcome
 
 
 @on_both_engines

@@ -12,7 +12,6 @@ from logmq.broker.producing import batches as producing
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues import intake
-from logmq.broker.queues.jobs import JobId, JobState, Outcome
 from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.model import TopicPartition
 from logmq.records import batches
@@ -20,6 +19,7 @@ from logmq.records.batches import Compression
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, read_job_headers
 from logmq.records.records import BatchRecord, decode, encode
 from logmq.storage.engine import Append
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 MALFORMED = [

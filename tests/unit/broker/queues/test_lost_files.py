@@ -8,10 +8,10 @@ from collections.abc import Mapping
 import pytest
 from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Job, Rig, SingleRig, on_both_engines, on_one_broker
 
-from logmq.broker.queues.jobs import JobId, JobState, Outcome
 from logmq.errors import JobFinished, LockLost, UnknownJob
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.storage.local.names import META, log_name
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 Files = Mapping[str, bytes]

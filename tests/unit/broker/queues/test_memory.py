@@ -9,7 +9,7 @@ import sys
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 
-from logmq.broker.queues.jobs import Outcome
+from logmq.wire.jobs import Outcome
 
 
 @pytest.mark.parametrize("deleted", ["group", "topic"])

@@ -8,12 +8,12 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
 from logmq.broker.queues import held_back, intake, state_log
-from logmq.broker.queues.jobs import JobId, JobState, Outcome
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.model import Format, TopicPartition
 from logmq.records.batches import with_producer
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append, ProducerBatch, Role
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 WAITING = [JobState.READY, JobState.DELAYED]

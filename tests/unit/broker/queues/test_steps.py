@@ -13,11 +13,11 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_one_br
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues import admin, intake, job_list, key_order, queue, state_log
 from logmq.broker.queues.job_list import Columns, JobList
-from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.state import Created, QueueState, Scanned
 from logmq.broker.queues.state_log import StateLog
 from logmq.model import QUEUES_TOPIC, TopicPartition
+from logmq.wire.jobs import JobState, Outcome
 
 COUNT = 400
 

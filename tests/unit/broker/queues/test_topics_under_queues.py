@@ -18,13 +18,13 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.queues import state_log
-from logmq.broker.queues.jobs import Outcome
 from logmq.errors import LockLost, PartitionUnreadable, Unavailable, UnknownTopic
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records.batches import Compression, header_at, with_body, with_producer
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append, ProducerBatch, Role
 from logmq.storage.local.names import log_name
+from logmq.wire.jobs import Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 

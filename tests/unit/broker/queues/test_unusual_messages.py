@@ -10,12 +10,12 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_
 
 from logmq.broker.producing.batches import append_of
 from logmq.broker.queues import scanning
-from logmq.broker.queues.jobs import JobState, Outcome
 from logmq.broker.queues.split import Split
 from logmq.model import TopicPartition
 from logmq.records.batches import Compression, header_at
 from logmq.records.compression import compress
 from logmq.records.records import MalformedRecord, batch_of, decode, encode_fields
+from logmq.wire.jobs import JobState, Outcome
 
 YEAR_10000_MS = 253_402_300_800_000
 

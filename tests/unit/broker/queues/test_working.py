@@ -10,7 +10,6 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_a_cluster, on_both_engines, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.jobs import Ack, JobState, Outcome, TakeRequest
 from logmq.broker.tables.routing import Router
 from logmq.errors import (
     GroupHasMembers,
@@ -26,6 +25,7 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.model import OFFSETS_TOPIC, Format, TopicPartition
+from logmq.wire.jobs import Ack, JobState, Outcome, TakeRequest
 
 
 @pytest.mark.parametrize("format", Format)

@@ -11,11 +11,11 @@ import pytest
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
 
 from logmq.broker.consuming import key_index, newest, reading
-from logmq.broker.producing.partitioner import partition_of
 from logmq.errors import Damaged
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.requests import long_poll
+from logmq.wire.partitioner import partition_of
 
 KEYS = [f"key-{number}" for number in range(20)]
 POLICIES = pytest.mark.parametrize("policy", ["compact", "delete"])

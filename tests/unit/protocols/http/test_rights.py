@@ -28,8 +28,8 @@ from logmq.protocols.http.live.positions import at_offset
 from logmq.protocols.http.live.subscription import LiveSubscription
 from logmq.protocols.http.records.stored_records import RecordView
 from logmq.protocols.http.routes import API_ROUTES
-from logmq.security.acl import parse_rule
 from logmq.security.rule_filter import EVERY_RULE
+from logmq.wire.acl import parse_rule
 
 NEEDS = {route.name: route.rights for route in API_ROUTES}
 

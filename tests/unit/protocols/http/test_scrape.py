@@ -19,12 +19,12 @@ from tests.unit.protocols.http.test_queues import joined_share
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.offsets import StoredOffset
-from logmq.broker.queues.jobs import JobState
 from logmq.errors import UnknownTopic
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.http.metrics.families import FAMILIES
 from logmq.protocols.http.metrics.series import group_series, partition_series
 from logmq.security.access import ALL
+from logmq.wire.jobs import JobState
 
 DOCS = Path(__file__).parents[4] / "docs" / "metrics.md"
 OPEN_METRICS = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1"

@@ -13,8 +13,8 @@ from tests.unit.protocols.http.live_session import subscribed
 from logmq.metrics import ThrottleMetrics
 from logmq.protocols.http.live.hub import Hub
 from logmq.security.buckets import Bucket
-from logmq.security.principals import ANONYMOUS
 from logmq.security.quotas import RateLimits
+from logmq.wire.principals import ANONYMOUS
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
 
-from logmq.broker.queues.jobs import records_of
 from logmq.records.batches import CONTROL, headers
+from logmq.wire.jobs import records_of
 
 _TYPES = "garxn?"
 """Gap, accept, release, reject, renew, and one that does not exist."""

@@ -15,7 +15,7 @@ from logmq.config import Config
 from logmq.errors import DiskFull
 from logmq.limits import ACL_COUNT_MAX
 from logmq.security import rule_store
-from logmq.security.acl import parse_rule
+from logmq.wire.acl import parse_rule
 
 VERSIONS = [1, 2, 3]
 

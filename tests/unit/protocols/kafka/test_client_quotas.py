@@ -10,8 +10,8 @@ import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 
-from logmq.security.principals import Principal
 from logmq.security.quotas import Quota
+from logmq.wire.principals import Principal
 
 ALICE = {"entity_type": "user", "entity_name": "alice"}
 EVERYBODY = {"entity_type": "user", "entity_name": None}

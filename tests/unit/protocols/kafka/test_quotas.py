@@ -20,7 +20,7 @@ from tests.unit.protocols.kafka.kafka_session import (
 )
 
 from logmq.protocols.kafka import connection as module
-from logmq.security.principals import ANONYMOUS
+from logmq.wire.principals import ANONYMOUS
 
 VERSION = 9
 PRODUCE = produce_fields("t", batch(b"x" * 500))

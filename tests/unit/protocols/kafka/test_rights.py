@@ -21,8 +21,8 @@ from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.protocols.rights import Right
 from logmq.records.records import BatchRecord, encode
-from logmq.security.acl import ResourceType
 from logmq.security.rule_filter import EVERY_RULE
+from logmq.wire.acl import ResourceType
 
 SECOND = timedelta(seconds=1)
 REFUSALS = {

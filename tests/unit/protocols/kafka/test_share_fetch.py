@@ -26,14 +26,14 @@ from tests.unit.protocols.kafka.kafka_session import (
 from tests.unit.protocols.kafka.share_requests import acquired, share_fields
 
 from logmq.broker.producing.contents import Content, append_of
-from logmq.broker.queues.jobs import Ack, Outcome, TakeRequest, records_of
 from logmq.config import Config
 from logmq.model import Format, TopicPartition
 from logmq.protocols.kafka import share_sessions
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.records.records import BatchRecord, encode
-from logmq.security.principals import ANONYMOUS
 from logmq.security.rule_filter import EVERY_RULE
+from logmq.wire.jobs import Ack, Outcome, TakeRequest, records_of
+from logmq.wire.principals import ANONYMOUS
 
 WAITING = {"max_wait": timedelta(seconds=15)}
 JOINING = {"group_id": "g", "member_epoch": 0, "subscribed_topic_names": ["t"]}

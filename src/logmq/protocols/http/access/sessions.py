@@ -27,11 +27,11 @@ from logmq.protocols.http.access.guard import SAFE_METHODS, is_own_origin
 from logmq.protocols.http.access.logins import Logins, login_name_of
 from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_problem, headers_of, problem_of
 from logmq.security.access import ALL, CLUSTER_NAME, Access, ResourceType
-from logmq.security.acl import OPERATIONS, word_of
 from logmq.security.authenticator import Authenticator
-from logmq.security.principals import Principal
 from logmq.security.security import Security
 from logmq.security.session import Method, Session
+from logmq.wire.acl import OPERATIONS, word_of
+from logmq.wire.principals import Principal
 
 PEER = "logmq.peer"
 """An ASGI extension: the subject of the client's certificate, None without one."""

@@ -16,7 +16,7 @@ from logmq.protocols.http.problems import UnsupportedMediaType
 from logmq.protocols.http.requests.bodies import JSON, Query, media_type_of, query_of
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.rights import Rights
-from logmq.security.acl import CLUSTER_NAME, ResourceType
+from logmq.wire.acl import CLUSTER_NAME, ResourceType
 
 _TAKEN_FOR_JSON = frozenset({"", JSON, "application/x-www-form-urlencoded"})
 """`curl -d` declares its body a form. A form sent by another site's page cannot contain JSON, unless it is declared as

@@ -29,10 +29,10 @@ from logmq.protocols.http.forwarding.calls import (
     ResponsePart,
     ResponseStart,
 )
-from logmq.security.principals import Principal
 from logmq.security.quotas import RateLimits
 from logmq.security.security import Security
 from logmq.security.session import Method, Session
+from logmq.wire.principals import Principal
 
 _log = logger(__name__)
 

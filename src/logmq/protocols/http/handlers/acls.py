@@ -15,7 +15,9 @@ from logmq.protocols.http.calls.auditing import audit_rules
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
-from logmq.security.acl import (
+from logmq.security.rule_filter import NameMatch, RuleFilter
+from logmq.turns import in_turns
+from logmq.wire.acl import (
     WILDCARD,
     Pattern,
     Permission,
@@ -26,9 +28,7 @@ from logmq.security.acl import (
     parse_type,
     word_of,
 )
-from logmq.security.principals import Principal
-from logmq.security.rule_filter import NameMatch, RuleFilter
-from logmq.turns import in_turns
+from logmq.wire.principals import Principal
 
 _Operation = Annotated[str, Meta(description="read, write, create, describe, ... or all")]
 _Type = Literal["topic", "group", "cluster", "transactional_id"]

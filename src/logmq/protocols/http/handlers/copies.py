@@ -20,7 +20,6 @@ from starlette.responses import Response
 
 from logmq.broker.copying.conversion import Choose, Conversion, CopyRange
 from logmq.broker.copying.topic_copy import TopicCopy
-from logmq.broker.producing.partitioner import PARTITIONERS
 from logmq.errors import LogMQError, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import HTTP_COPIES_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
@@ -35,6 +34,7 @@ from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
+from logmq.wire.partitioner import PARTITIONERS
 
 _PROGRESS_INTERVAL_S = 0.2
 _RETRY_AFTER_MS = 1000

@@ -18,7 +18,6 @@ from starlette.responses import Response
 
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, Offsets
-from logmq.broker.queues.jobs import JobState, QueueReport
 from logmq.broker.reporting.counts import RecordCount
 from logmq.broker.reporting.lag import Lag, TopicLags, by_topic, lag_in, partitions_of, topics_read, total_lag
 from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
@@ -36,6 +35,7 @@ from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, qu
 from logmq.protocols.jobs import opening
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
+from logmq.wire.jobs import JobState, QueueReport
 
 GroupType = Literal["classic", "consumer", "share"]
 Offset = Annotated[int, Meta(ge=0, le=2**63 - 1)]

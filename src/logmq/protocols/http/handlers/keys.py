@@ -11,7 +11,6 @@ from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.newest import find_newest
-from logmq.broker.producing.partitioner import KeyHash
 from logmq.errors import ValuesOnly, shown
 from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import Format, TopicMetadata
@@ -20,6 +19,7 @@ from logmq.protocols.http.problems import InvalidInput, NoRecord
 from logmq.protocols.http.records.stored_records import DecodingQuery, Values, answers_of
 from logmq.protocols.http.requests.bodies import answer_json, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
+from logmq.wire.partitioner import KeyHash
 
 
 class KeyQuery(DecodingQuery, frozen=True):

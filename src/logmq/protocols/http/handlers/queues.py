@@ -12,7 +12,6 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.queues.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, QueueReport
 from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
 from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 from logmq.protocols.http.access.sessions import access_of, session_of
@@ -22,6 +21,7 @@ from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
 from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
 from logmq.protocols.jobs import opened, opening
+from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, QueueReport
 
 _AUDITED_IDS_MAX = 10
 _KEY_SIZE_MAX = 100

@@ -8,8 +8,8 @@ from starlette.responses import Response
 
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of
-from logmq.security.principals import Principal
 from logmq.security.quotas import Change, Quota
+from logmq.wire.principals import Principal
 
 
 class QuotaRates(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

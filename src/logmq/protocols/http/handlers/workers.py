@@ -10,7 +10,6 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.queues.jobs import JobId, Outcome, Receipt, Taken, TakeRequest
 from logmq.errors import InvalidJobId
 from logmq.limits import (
     HTTP_READ_TIME_MAX_MS,
@@ -32,6 +31,7 @@ from logmq.protocols.http.requests.bodies import JSON, answer_json, body_of, jso
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
+from logmq.wire.jobs import JobId, JobReceipt, Outcome, Taken, TakeRequest
 
 LockTime = Annotated[int, Meta(ge=JOB_LOCK_MIN_MS, le=JOB_LOCK_MAX_MS, description="how long the lock lasts")]
 
@@ -131,7 +131,7 @@ async def _answer_jobs(context: HttpContext, taken: Sequence[Taken], view: Recor
     for one in taken:
         records = await answers_of(context, context.broker.topics.get(one.topic), one.partition, one.records(), view)
         for offset, attempt, record in zip(one.offsets, one.attempts, records, strict=True):
-            id, receipt = JobId(one.partition, offset), Receipt(one.partition, offset, one.token)
+            id, receipt = JobId(one.partition, offset), JobReceipt(one.partition, offset, one.token)
             jobs.append(TakenJob(str(id), str(receipt), attempt, one.attempts_max, one.lock_ms, record))
     return answer_json(TakenJobs(jobs))
 
@@ -142,7 +142,7 @@ def _answer_value(taken: Sequence[Taken]) -> Response:
         return Response(status_code=204)
     one = taken[0]
     headers = {
-        "LogMQ-Receipt": str(Receipt(one.partition, one.offsets[0], one.token)),
+        "LogMQ-JobReceipt": str(JobReceipt(one.partition, one.offsets[0], one.token)),
         "LogMQ-Attempt": str(one.attempts[0]),
     }
     if (value := one.records()[0].value) is None:
@@ -198,9 +198,9 @@ def _fields_of(body: Receipts) -> list[tuple[str, str]]:
     return [(f"receipts[{index}]", text) for index, text in enumerate(body.receipts or ())]
 
 
-def _receipt(text: str, field: str) -> Receipt:
+def _receipt(text: str, field: str) -> JobReceipt:
     try:
-        return Receipt.parse(text)
+        return JobReceipt.parse(text)
     except InvalidJobId as error:
         raise Fault(error, field) from None
 

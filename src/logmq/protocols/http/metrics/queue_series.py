@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import accumulate
 
-from logmq.broker.queues.jobs import JOB_BUCKETS_S, JobState, QueueReport
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.series import Lines, escape
 from logmq.turns import in_turns
+from logmq.wire.jobs import JOB_BUCKETS_S, JobState, QueueReport
 
 _SLICE_COUNT = 50
 """Queues formatted at a time: about 1 ms."""

@@ -19,9 +19,9 @@ from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, repeated, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
-from logmq.security.principals import Principal
 from logmq.security.quotas import Quota
 from logmq.turns import in_turns
+from logmq.wire.principals import Principal
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -8,18 +8,18 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from logmq.broker.queues.jobs import Taken, TakeRequest, check_take
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX, KAFKA_SMALL_REQUEST_SIZE, KIB
-from logmq.peers.failures import failure_of
 from logmq.protocols.jobs import require_work, take_for
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
 from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
-from logmq.protocols.kafka.job_messages import JobsRequest, JobsResponse
 from logmq.protocols.kafka.kept_locks import kept_locks_of
+from logmq.wire.failures import failure_of
+from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.jobs import Taken, TakeRequest, check_take
 
 
 class _Parts(msgspec.Struct, array_like=True):

@@ -13,7 +13,6 @@ from contextlib import suppress
 from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.offsets import check_group_name
-from logmq.broker.queues.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 from logmq.errors import (
     GroupNotAuthorized,
     InvalidJobRequest,
@@ -49,6 +48,7 @@ from logmq.protocols.kafka.share_sessions import (
     sessions_of,
 )
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 
 _OUTCOMES = (Outcome.DONE, Outcome.DONE, Outcome.RETRY, Outcome.REJECT, Outcome.EXTEND)
 """By acknowledgement type: gap, accept, release, reject, renew."""

@@ -11,7 +11,6 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.share.group import JOINING_EPOCH, LEAVING_EPOCH, PartitionCounts, ShareHeartbeat, ShareMember
 from logmq.broker.groups.share.groups import ShareGroups
-from logmq.broker.queues.jobs import check_worker
 from logmq.errors import LogMQError
 from logmq.limits import GROUP_NAME_SIZE_MAX
 from logmq.protocols.jobs import opened
@@ -25,6 +24,7 @@ from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
+from logmq.wire.jobs import check_worker
 
 if TYPE_CHECKING:
     from logmq.broker.groups.coordinator import GroupCoordinator

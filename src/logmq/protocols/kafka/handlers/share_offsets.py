@@ -14,7 +14,6 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.coordinator import GroupCoordinator
 from logmq.broker.groups.share.groups import ShareGroups
-from logmq.broker.queues.jobs import PartitionProgress
 from logmq.errors import GroupHasMembers, LogMQError, OffsetOutOfRange, UnknownQueue
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.jobs import opening
@@ -27,6 +26,7 @@ from logmq.protocols.kafka.plain import find_frame
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns, in_turns
+from logmq.wire.jobs import PartitionProgress
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -1,0 +1,1 @@
+"""Administration and key lookup, which use the HTTP API of the broker."""

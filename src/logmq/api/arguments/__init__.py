@@ -1,0 +1,1 @@
+"""Checks and converts the arguments of the public calls."""

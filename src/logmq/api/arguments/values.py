@@ -1,0 +1,179 @@
+"""Turns the arguments of `send` into bytes, and stored values into the topic's type.
+
+An argument of the wrong type raises TypeError. Nothing is converted silently, except text to UTF-8.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from logmq.api.kafka.batches import NULL, VARINTS
+from logmq.api.record import Record, UndecodableMessage
+from logmq.arguments import Duration as Duration  # noqa: PLC0414 - the API's modules take it from here
+from logmq.arguments import check_count, check_seconds, checked, payload_bytes
+from logmq.client.errors import DecodeError
+from logmq.errors import InvalidGroupName
+from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
+from logmq.model import check_topic_name
+from logmq.records import job_headers
+from logmq.records.records import encode_headers
+
+
+class Outgoing(msgspec.Struct, gc=False):
+    """A message on its way to the broker. `owner` learns its outcome, and `number` is its place among the owner's."""
+
+    owner: Any
+    number: int
+    key: bytes | None
+    body: bytes
+    """Key, value and headers as they stand in a record."""
+    timestamp_ms: int
+    partition: int | None
+
+
+class ValueCodec:
+    """A topic's name, the type of its values, and the clock for its messages. Raises: InvalidTopicName, TypeError."""
+
+    def __init__(self, topic: str, kind: Any, now_ms: Callable[[], int]) -> None:
+        self.topic = topic_name(topic)
+        self.type_name: str = kind.__name__ if isinstance(kind, type) else str(kind)
+        self.now_ms = now_ms
+        self._encode, self._decode = _conversions(kind, self.type_name)
+        self.is_raw = kind is bytes
+
+    def outgoing(
+        self, owner: object, now_ms: int, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any
+    ) -> Outgoing:
+        """Check and encode the arguments of `send`. `now_ms` is the default time. Raises: TypeError, ValueError."""
+        if key is None:
+            key_size = NULL
+        else:
+            if type(key) is not bytes:
+                key = key.encode("utf-8", "surrogateescape") if type(key) is str else bytes_of(key, "key")
+            key_size = VARINTS[len(key)]
+        if value is None:
+            value, value_size = b"", NULL
+        else:
+            if type(value) is not bytes or not self.is_raw:
+                value = self._encode(value)
+            value_size = VARINTS[len(value)]
+        body = b"".join((key_size, key or b"", value_size, value, b"\x00" if headers is None else _headers(headers)))
+        if partition is not None:
+            partition = check_count(partition, "partition")
+        return Outgoing(owner, 0, key, body, now_ms if timestamp is None else _ms(timestamp), partition)
+
+    def typed(self, record: Record[Any]) -> Record[Any]:
+        """The record, whose value is bytes, with a value of the topic's type."""
+        raw = record.value
+        if raw is None:
+            return record
+        try:
+            record.value = self._decode(raw)
+        except Exception as cause:  # validators of the user's types may raise anything
+            reason = f"is not of type {self.type_name}: {cause}"
+            record.value = DecodeError(record.topic, record.partition, record.offset, raw, reason)
+            record.value.__cause__ = cause.with_traceback(None)
+            return UndecodableMessage(*msgspec.structs.astuple(record))
+        return record
+
+
+def topic_name(name: object) -> str:
+    """Return `name` if a topic can have it. Raises: TypeError, InvalidTopicName."""
+    return check_topic_name(checked(name, str, "a topic name"))
+
+
+def group_name(name: object) -> str:
+    """Return `name` if a group can have it. Raises: TypeError, InvalidGroupName."""
+    text: str = checked(name, str, "a group name")
+    if not text.isprintable() or not 0 < len(text.encode()) <= GROUP_NAME_SIZE_MAX:
+        raise InvalidGroupName(text)
+    return text
+
+
+def bytes_of(value: object, name: str) -> bytes:
+    """A key or a header's value. Text that `Record` has escaped becomes the same bytes again. Raises: TypeError."""
+    return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else payload_bytes(value, name)
+
+
+def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object) -> Any:
+    """The headers of a message together with those for its arguments as a job. Raises: TypeError, ValueError."""
+    if delay is None and due is None and dedup_id is None:
+        return headers
+    pairs = [] if headers is None else list(_header_pairs(headers))
+    if delay is not None and due is not None:
+        raise ValueError("use either delay= or due=, not both")
+    if delay is not None:
+        pairs.append((job_headers.DELAY, f"{duration_ms(delay, 'delay', 0, JOB_DELAY_MAX_MS)}ms"))
+    if due is not None:
+        pairs.append((job_headers.DUE, str(milliseconds(checked(due, datetime, "due")))))
+    if dedup_id is not None:
+        if not 0 < len(raw_id := bytes_of(dedup_id, "dedup_id")) <= JOB_DEDUP_ID_SIZE_MAX:
+            raise ValueError(f"dedup_id must have 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes, not {len(raw_id)}")
+        pairs.append((job_headers.DEDUP_ID, raw_id))
+    return pairs
+
+
+def duration_ms(duration: object, name: str, least_ms: int, most_ms: int) -> int:
+    """The milliseconds of a `Duration` that must lie in a range. Raises: TypeError, ValueError."""
+    seconds = check_seconds(duration, name)
+    if not least_ms <= seconds * 1000 <= most_ms:
+        raise ValueError(f"{name} must be from {least_ms / 1000:g} to {most_ms // 1000} seconds, not {seconds:g}")
+    return round(seconds * 1000)
+
+
+def wait_seconds(timeout: object) -> float | None:
+    """The seconds of a timeout that is a `Duration` or None. Raises: TypeError, ValueError."""
+    return None if timeout is None else check_seconds(timeout, "timeout")
+
+
+def _header_pairs(headers: object) -> Sequence[tuple[Any, Any]]:
+    pairs = list(headers.items()) if isinstance(headers, Mapping) else headers
+    if not isinstance(pairs, list | tuple) or not all(isinstance(one, tuple) and len(one) == 2 for one in pairs):
+        raise TypeError(f"headers must be a dict or a list of (name, value) tuples, not {type(headers).__name__}")
+    return pairs
+
+
+def _headers(headers: object) -> bytes:
+    return encode_headers(
+        [
+            (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
+            for name, value in _header_pairs(headers)
+        ]
+    )
+
+
+def _ms(timestamp: object) -> int:
+    time_ms = milliseconds(checked(timestamp, datetime, "timestamp"))
+    if time_ms < 0:
+        raise ValueError(f"timestamp must not be before 1970, but is {timestamp}")
+    return time_ms
+
+
+def milliseconds(time: datetime) -> int:
+    """Milliseconds since 1970. A naive time is local time."""
+    return round(time.timestamp() * 1_000_000) // 1000
+
+
+# -- the types of values -----------------------------------------------------------------------------------------------
+
+
+def _conversions(kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+    """How to encode and decode values of a type. Raises: TypeError."""
+    if kind is bytes:
+        return _raw, bytes
+    if kind is str:
+        return lambda value: checked(value, str, "the value").encode(), bytes.decode
+    from logmq.api.arguments.json_values import json_conversions  # noqa: PLC0415 - topics of bytes and text do not need it
+
+    return json_conversions(kind, name)
+
+
+def _raw(value: object) -> bytes:
+    try:
+        return payload_bytes(value, "the value")
+    except TypeError as error:
+        raise TypeError(f"{error}; for JSON, use log.topic(name, type={type(value).__name__})") from None

@@ -1,0 +1,1 @@
+"""Work queues: the public classes for jobs, and the workers that take and acknowledge them."""

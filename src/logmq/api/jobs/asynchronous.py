@@ -1,0 +1,280 @@
+"""The objects for work queues that `logmq.AsyncClient` hands out: the calls of blocking.py for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Generic, Self, TypeVar, Unpack
+
+from logmq.api.admin.queues import JobReference, QueueAdmin
+from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
+from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
+from logmq.api.jobs.worker import Hold, WorkPlan
+from logmq.api.session.handles import JobOptions, TopicHandle
+from logmq.api.session.session import ClientSession
+from logmq.client.errors import ClientClosed
+from logmq.errors import LogMQError
+from logmq.wire.jobs import Outcome
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class _Handle(WorkerHandle):
+    def __init__(self, plan: WorkPlan, session: Callable[[], ClientSession], *, raise_errors: bool) -> None:
+        self._client = session  # which keeps the client open
+        self._loop = asyncio.get_running_loop()
+        super().__init__(session().workers.new(plan, shares_loop=True), self._call_soon, raise_errors=raise_errors)
+
+    def submit(self, hold: Hold) -> None:
+        """See `WorkerHandle.submit`. Only finalizers call it from outside the loop."""
+        if asyncio._get_running_loop() is self._loop:
+            self._client()
+            self.worker.submit(hold)
+        else:
+            super().submit(hold)
+
+    def _call_soon(self, work: Callable[[], object]) -> None:
+        try:
+            self._loop.call_soon_threadsafe(work)
+        except RuntimeError:
+            raise ClientClosed from None
+
+
+class AsyncJob(HeldJob[T_co], eq=False):
+    """A message that this worker holds until it says what became of it.
+
+    Get jobs from `AsyncTopic.jobs` or `AsyncWorker.take`.
+
+    A job has the attributes of a `Record`, and `id`, `attempt` and `max_attempts`. Its lock renews itself.
+
+    At the end of `async with job:` it is done, unless the block has already acknowledged it. If the block raises an
+    `Exception`, the job is retried with the exception as the reason, the traceback is logged, and **the program
+    continues after the block**. Ctrl-C, `SystemExit` and cancellation give the job back, and then propagate. After
+    Ctrl-C the attempt does not count.
+
+    Any task may acknowledge a job, once. `done`, `retry`, `reject` and `release` return when the broker has stored
+    the outcome. They raise `LockLost` if the lock has expired, and `JobFinished` if the job already has an outcome.
+    After `TimedOut`, the client keeps trying until it is closed. With `wait=False` they return at once: the outcome is
+    sent in the background, and a failure is logged.
+    """
+
+    async def done(self, *, wait: bool = True) -> None:
+        """Finish the job. Once this has returned with `wait=True`, the job is never handed out again."""
+        if self._decide(Outcome.DONE, wait):
+            await self._confirm()
+
+    async def retry(
+        self, delay: Duration | None = None, reason: str | BaseException = "", *, wait: bool = True
+    ) -> None:
+        """Report that this attempt has failed. If it was the last one, the job becomes a dead letter.
+
+        The next attempt starts after `delay` (seconds or a `timedelta`), by default after the group's back-off.
+        `reason` is shown with the job, and goes into its dead letter.
+        """
+        if self._decide(Outcome.RETRY, wait, delay, reason):
+            await self._confirm()
+
+    async def reject(self, reason: str | BaseException = "", *, wait: bool = True) -> None:
+        """Make the job a dead letter at once, because it can never succeed. `reason` goes into the dead letter."""
+        if self._decide(Outcome.REJECT, wait, None, reason):
+            await self._confirm()
+
+    async def release(self, *, wait: bool = True) -> None:
+        """Give back a job that has not been started. It is ready again at once, and the attempt does not count."""
+        if self._decide(Outcome.RETURN, wait):
+            await self._confirm()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        if self._end_block(error):
+            try:
+                await self._confirm()
+            except LogMQError as failure:
+                self._not_confirmed(failure)
+        return self._suppresses(error)
+
+    async def _confirm(self) -> None:
+        await self._handle.worker.confirm(self._hold)
+
+
+class AsyncJobs(Generic[T]):
+    """An async iterator over jobs. Get one from `AsyncTopic.jobs`.
+
+    Iterate over it from one task at a time. It is closed when the iteration or its `async with` block ends, or when
+    it is no longer referenced, as after `break`. The jobs that it has returned can still be acknowledged after that.
+    """
+
+    def __init__(self, options: JobOptions, codec: ValueCodec, session: Callable[[], ClientSession]) -> None:
+        plan, self._wait_s = loop_plan(options, codec.topic)
+        self._codec = codec
+        self._handle = _Handle(plan, session, raise_errors=options.raise_errors)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> AsyncJob[T]:
+        handle = self._handle
+        while (job := handle.next_in_stock(AsyncJob, self._codec)) is None:
+            if handle.worker.is_stopped or not await handle.worker.refill(self._wait_s):
+                await self.close()
+                raise StopAsyncIteration
+        return job
+
+    async def close(self) -> None:
+        """Stop taking jobs, and give back those that were prefetched. The current job is not affected.
+
+        Any task may call this to end the loop. Calling it again does nothing.
+        """
+        await self._handle.worker.stop()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def __del__(self) -> None:
+        with suppress(ClientClosed, AttributeError):  # the constructor may have failed
+            self._handle.call_soon(self._handle.worker.stop_soon)
+
+
+class AsyncWorker:
+    """Takes jobs in batches and from several topics, for programs that schedule jobs themselves.
+
+    Get one from `log.worker`. It renews the lock of every job that it has taken until the job is acknowledged or the
+    worker is closed, which the end of its `async with` block does. Any number of tasks may share it.
+    """
+
+    def __init__(
+        self,
+        plan: WorkPlan,
+        topics: Iterable[str | TopicHandle[Any]],
+        session: Callable[[], ClientSession],
+        *,
+        raise_errors: bool,
+    ) -> None:
+        self._codecs = codecs_of(topics)
+        self._handle = _Handle(plan, session, raise_errors=raise_errors)
+
+    async def take(
+        self,
+        count: int = 1,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - it returns no jobs instead of raising
+        topics: Iterable[str | TopicHandle[Any]] | None = None,
+    ) -> list[AsyncJob[Any]]:
+        """Wait for a job, and return it with others that are ready, up to `count` in all.
+
+        The list is empty after `timeout` seconds without a job, and after `interrupt` or `close`. `topics` replaces the
+        worker's topics for this call. The errors are those of `AsyncTopic.jobs`.
+        """
+        handle, codecs = self._handle, self._codecs if topics is None else codecs_of(topics)
+        arguments = list(codecs), job_count(count, "count", 1), wait_seconds(timeout)
+        while holds := await handle.worker.take(*arguments):
+            if jobs := handle.jobs(AsyncJob, holds, codecs):
+                return jobs
+        return []
+
+    def interrupt(self) -> None:
+        """Make the calls of `take` that are waiting return now, or the next call if none is. Held jobs stay held."""
+        with suppress(ClientClosed):
+            self._handle.call_soon(self._handle.worker.interrupt)
+
+    async def flush(self) -> None:
+        """Wait until the broker has answered all acknowledgements that were made with `wait=False`."""
+        await self._handle.worker.flush()
+
+    async def close(self) -> None:
+        """Send pending acknowledgements, and release the jobs that have none. Calling it again does nothing."""
+        await self._handle.worker.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self._handle.worker.close(is_hurried=kind in (asyncio.CancelledError, KeyboardInterrupt))
+
+
+class AsyncQueue(Generic[T]):
+    """A handle for inspecting and managing one group's jobs in one topic. Get one from `log.queue(group, topic)`.
+
+    Its methods raise `UnknownTopic` if the topic does not exist, and `UnknownQueue` if the group has never worked on
+    it, except where they say that they create the queue.
+    """
+
+    def __init__(self, group: str, topic: str | TopicHandle[T], session: Callable[[], ClientSession]) -> None:
+        self._codec = codec_of(topic)
+        self._session = session
+        self.group = group_name(group)
+        self.topic = self._codec.topic
+
+    def __repr__(self) -> str:
+        return f"AsyncQueue({self.group!r}, {self.topic!r})"
+
+    async def create(self) -> None:
+        """Create the queue and its topic, unless they exist. A group's first worker does this too.
+
+        From then on, retention keeps the messages that the group has not finished.
+        """
+        await self._admin().create()
+
+    async def info(self) -> QueueInfo:
+        """Return the number of jobs in each state, the workers, and any problems."""
+        return await self._admin().info()
+
+    async def list_jobs(self, state: JobStateName, *, limit: int | None = None) -> list[JobInfo[T]]:
+        """Return the jobs that are `"ready"`, `"delayed"`, `"running"` or `"dead"`: all, or the first `limit`.
+
+        They are ordered by partition and offset. Of a long backlog, only the first 100,000 ready jobs are listed.
+        """
+        return [job._typed(self._codec) for job in await self._admin().list_jobs(state, limit)]
+
+    async def retry(self, *jobs: JobReference) -> int:
+        """Make these dead or delayed jobs ready now, for this group only, and return their number.
+
+        Each is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A dead job starts again with
+        its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
+        """
+        return await self._admin().change_jobs("retry", jobs)
+
+    async def retry_all(self, *states: JobStateName) -> int:
+        """Make all dead jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
+        return await self._admin().change_all("retry", states or ["dead"])
+
+    async def cancel(self, *jobs: JobReference) -> int:
+        """Drop these jobs, for this group only, and return their number. A running job cannot be cancelled.
+
+        The arguments and errors are those of `retry`. This creates the queue if no worker has done so yet.
+        """
+        return await self._admin().change_jobs("cancel", jobs)
+
+    async def cancel_all(self, *states: JobStateName) -> int:
+        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number."""
+        return await self._admin().change_all("cancel", states or ["ready", "delayed"])
+
+    async def settings(self) -> QueueSettings:
+        """Return the group's settings, which apply to all its queues. The queue does not have to exist."""
+        return await self._admin().settings()
+
+    async def configure(self, **settings: Unpack[SettingChanges]) -> None:
+        """Change the group's settings, which apply to all its queues. The queue does not have to exist.
+
+        The names are the attributes of `QueueSettings`. Durations are seconds or a `timedelta`, and `None` restores the
+        default. Raises `TypeError` for an unknown name or a wrong type, and `InvalidSetting` for a value out of range.
+        """
+        await self._admin().configure(settings)
+
+    async def delete(self) -> None:
+        """Delete the queue, so that the group forgets which jobs it has done. The topic and the dead letters stay.
+
+        Raises `GroupHasMembers` while jobs are running or workers are waiting.
+        """
+        await self._admin().delete()
+
+    def _admin(self) -> QueueAdmin:
+        return QueueAdmin(self._session().admin, self.group, self.topic)

@@ -1,0 +1,271 @@
+"""The objects for work queues that `logmq.Client` and `logmq.Broker` hand out. Their calls block."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
+from typing import Any, Generic, Self, TypeVar, Unpack
+
+from logmq.api.admin.queues import JobReference, QueueAdmin
+from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
+from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
+from logmq.api.jobs.worker import JobWorker, WorkPlan
+from logmq.api.session.handles import JobOptions, TopicHandle
+from logmq.api.session.runner import SessionThread
+from logmq.client.errors import ClientClosed
+from logmq.errors import LogMQError
+from logmq.wire.jobs import Outcome
+
+T = TypeVar("T")
+R = TypeVar("R")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class _Handle(WorkerHandle):
+    def __init__(self, plan: WorkPlan, runner: Callable[[], SessionThread], *, raise_errors: bool) -> None:
+        self.runner = runner()
+        self._client = runner  # which keeps the client open
+
+        async def new_worker() -> JobWorker:
+            return self.runner.session.workers.new(plan, shares_loop=False)
+
+        super().__init__(self.runner.call(new_worker()), self.runner.call_soon, raise_errors=raise_errors)
+
+
+class Job(HeldJob[T_co], eq=False):
+    """A message that this worker holds until it says what became of it.
+
+    Get jobs from `Topic.jobs` or `Worker.take`.
+
+    A job has the attributes of a `Record`, and `id`, `attempt` and `max_attempts`. Its lock renews itself.
+
+    At the end of `with job:` it is done, unless the block has already acknowledged it. If the block raises an
+    `Exception`, the job is retried with the exception as the reason, the traceback is logged, and **the program
+    continues after the block**. Ctrl-C and `SystemExit` give the job back, and then propagate.
+
+    Any thread may acknowledge a job, once. `done`, `retry`, `reject` and `release` return when the broker has stored
+    the outcome. They raise `LockLost` if the lock has expired, and `JobFinished` if the job already has an outcome.
+    After `TimedOut`, the client keeps trying until it is closed. With `wait=False` they return at once: the outcome is
+    sent in the background, and a failure is logged.
+    """
+
+    def done(self, *, wait: bool = True) -> None:
+        """Finish the job. Once this has returned with `wait=True`, the job is never handed out again."""
+        if self._decide(Outcome.DONE, wait):
+            self._confirm()
+
+    def retry(self, delay: Duration | None = None, reason: str | BaseException = "", *, wait: bool = True) -> None:
+        """Report that this attempt has failed. If it was the last one, the job becomes a dead letter.
+
+        The next attempt starts after `delay` (seconds or a `timedelta`), by default after the group's back-off.
+        `reason` is shown with the job, and goes into its dead letter.
+        """
+        if self._decide(Outcome.RETRY, wait, delay, reason):
+            self._confirm()
+
+    def reject(self, reason: str | BaseException = "", *, wait: bool = True) -> None:
+        """Make the job a dead letter at once, because it can never succeed. `reason` goes into the dead letter."""
+        if self._decide(Outcome.REJECT, wait, None, reason):
+            self._confirm()
+
+    def release(self, *, wait: bool = True) -> None:
+        """Give back a job that has not been started. It is ready again at once, and the attempt does not count."""
+        if self._decide(Outcome.RETURN, wait):
+            self._confirm()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        if self._end_block(error):
+            try:
+                self._confirm()
+            except LogMQError as failure:
+                self._not_confirmed(failure)
+        return self._suppresses(error)
+
+    def _confirm(self) -> None:
+        self._handle.runner.call(self._handle.worker.confirm(self._hold))
+
+
+class Jobs(Generic[T]):
+    """An iterator over jobs. Get one from `Topic.jobs`.
+
+    Iterate over it from one thread at a time. It is closed when the iteration or its `with` block ends, or when
+    it is no longer referenced, as after `break`. The jobs that it has returned can still be acknowledged after that.
+    """
+
+    def __init__(self, options: JobOptions, codec: ValueCodec, runner: Callable[[], SessionThread]) -> None:
+        plan, self._wait_s = loop_plan(options, codec.topic)
+        self._codec = codec
+        self._handle = _Handle(plan, runner, raise_errors=options.raise_errors)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Job[T]:
+        handle = self._handle
+        while (job := handle.next_in_stock(Job, self._codec)) is None:
+            if handle.worker.is_stopped or not handle.runner.call(handle.worker.refill(self._wait_s)):
+                self.close()
+                raise StopIteration
+        return job
+
+    def close(self) -> None:
+        """Stop taking jobs, and give back those that were prefetched. The current job is not affected.
+
+        Any thread, and a signal handler, may call this to end the loop. Calling it again does nothing.
+        """
+        with suppress(ClientClosed):
+            self._handle.runner.call(self._handle.worker.stop())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        with suppress(ClientClosed, AttributeError):  # the constructor may have failed
+            runner, worker = self._handle.runner, self._handle.worker
+            if runner.can_wait and not worker.is_stopped:
+                runner.call(worker.stop(is_hurried=True))  # the statement after the loop finds the jobs given back
+            else:
+                runner.call_soon(worker.stop_soon)
+
+
+class Worker:
+    """Takes jobs in batches and from several topics, for programs that schedule jobs themselves.
+
+    Get one from `log.worker`. It renews the lock of every job that it has taken until the job is acknowledged or the
+    worker is closed, which the end of its `with` block does. It is thread-safe.
+    """
+
+    def __init__(
+        self,
+        plan: WorkPlan,
+        topics: Iterable[str | TopicHandle[Any]],
+        runner: Callable[[], SessionThread],
+        *,
+        raise_errors: bool,
+    ) -> None:
+        self._codecs = codecs_of(topics)
+        self._handle = _Handle(plan, runner, raise_errors=raise_errors)
+
+    def take(
+        self, count: int = 1, *, timeout: Duration | None = None, topics: Iterable[str | TopicHandle[Any]] | None = None
+    ) -> list[Job[Any]]:
+        """Wait for a job, and return it with others that are ready, up to `count` in all.
+
+        The list is empty after `timeout` seconds without a job, and after `interrupt` or `close`. `topics` replaces the
+        worker's topics for this call. The errors are those of `Topic.jobs`.
+        """
+        handle, codecs = self._handle, self._codecs if topics is None else codecs_of(topics)
+        arguments = list(codecs), job_count(count, "count", 1), wait_seconds(timeout)
+        while holds := handle.runner.call(handle.worker.take(*arguments)):
+            if jobs := handle.jobs(Job, holds, codecs):
+                return jobs
+        return []
+
+    def interrupt(self) -> None:
+        """Make the calls of `take` that are waiting return now, or the next call if none is. Held jobs stay held."""
+        with suppress(ClientClosed):
+            self._handle.call_soon(self._handle.worker.interrupt)
+
+    def flush(self) -> None:
+        """Wait until the broker has answered all acknowledgements that were made with `wait=False`."""
+        self._handle.runner.call(self._handle.worker.flush())
+
+    def close(self) -> None:
+        """Send pending acknowledgements, and release the jobs that have none. Calling it again does nothing."""
+        with suppress(ClientClosed):
+            self._handle.runner.call(self._handle.worker.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with suppress(ClientClosed):
+            self._handle.runner.call(self._handle.worker.close(is_hurried=kind is KeyboardInterrupt))
+
+
+class Queue(Generic[T]):
+    """A handle for inspecting and managing one group's jobs in one topic. Get one from `log.queue(group, topic)`.
+
+    It is thread-safe. Its methods raise `UnknownTopic` if the topic does not exist, and `UnknownQueue` if the group has
+    never worked on it, except where they say that they create the queue.
+    """
+
+    def __init__(self, group: str, topic: str | TopicHandle[T], runner: Callable[[], SessionThread]) -> None:
+        self._codec = codec_of(topic)
+        self._runner = runner
+        self.group = group_name(group)
+        self.topic = self._codec.topic
+
+    def __repr__(self) -> str:
+        return f"Queue({self.group!r}, {self.topic!r})"
+
+    def create(self) -> None:
+        """Create the queue and its topic, unless they exist. A group's first worker does this too.
+
+        From then on, retention keeps the messages that the group has not finished.
+        """
+        self._call(lambda admin: admin.create())
+
+    def info(self) -> QueueInfo:
+        """Return the number of jobs in each state, the workers, and any problems."""
+        return self._call(lambda admin: admin.info())
+
+    def list_jobs(self, state: JobStateName, *, limit: int | None = None) -> list[JobInfo[T]]:
+        """Return the jobs that are `"ready"`, `"delayed"`, `"running"` or `"dead"`: all, or the first `limit`.
+
+        They are ordered by partition and offset. Of a long backlog, only the first 100,000 ready jobs are listed.
+        """
+        return [job._typed(self._codec) for job in self._call(lambda admin: admin.list_jobs(state, limit))]
+
+    def retry(self, *jobs: JobReference) -> int:
+        """Make these dead or delayed jobs ready now, for this group only, and return their number.
+
+        Each is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A dead job starts again with
+        its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
+        """
+        return self._call(lambda admin: admin.change_jobs("retry", jobs))
+
+    def retry_all(self, *states: JobStateName) -> int:
+        """Make all dead jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
+        return self._call(lambda admin: admin.change_all("retry", states or ["dead"]))
+
+    def cancel(self, *jobs: JobReference) -> int:
+        """Drop these jobs, for this group only, and return their number. A running job cannot be cancelled.
+
+        The arguments and errors are those of `retry`. This creates the queue if no worker has done so yet.
+        """
+        return self._call(lambda admin: admin.change_jobs("cancel", jobs))
+
+    def cancel_all(self, *states: JobStateName) -> int:
+        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number."""
+        return self._call(lambda admin: admin.change_all("cancel", states or ["ready", "delayed"]))
+
+    def settings(self) -> QueueSettings:
+        """Return the group's settings, which apply to all its queues. The queue does not have to exist."""
+        return self._call(lambda admin: admin.settings())
+
+    def configure(self, **settings: Unpack[SettingChanges]) -> None:
+        """Change the group's settings, which apply to all its queues. The queue does not have to exist.
+
+        The names are the attributes of `QueueSettings`. Durations are seconds or a `timedelta`, and `None` restores the
+        default. Raises `TypeError` for an unknown name or a wrong type, and `InvalidSetting` for a value out of range.
+        """
+        self._call(lambda admin: admin.configure(settings))
+
+    def delete(self) -> None:
+        """Delete the queue, so that the group forgets which jobs it has done. The topic and the dead letters stay.
+
+        Raises `GroupHasMembers` while jobs are running or workers are waiting.
+        """
+        self._call(lambda admin: admin.delete())
+
+    def _call(self, call: Callable[[QueueAdmin], Coroutine[Any, Any, R]]) -> R:
+        runner = self._runner()
+        return runner.call(call(QueueAdmin(runner.session.admin, self.group, self.topic)))

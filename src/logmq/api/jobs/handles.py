@@ -1,0 +1,186 @@
+"""What the blocking and the asynchronous classes for jobs have in common: all that happens in the caller's thread."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+
+from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
+from logmq.api.jobs.worker import Hold, JobWorker, WorkPlan
+from logmq.api.kafka.link import process_name
+from logmq.api.record import Record, UndecodableMessage
+from logmq.api.session.handles import JobOptions, TopicHandle
+from logmq.arguments import check_count, checked
+from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
+from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_REASON_SIZE_MAX, JOBS_TAKEN_MAX
+from logmq.log_relay import logger
+from logmq.records import frames
+from logmq.wire.jobs import Outcome, check_worker
+
+T_co = TypeVar("T_co", covariant=True)
+J = TypeVar("J", bound="HeldJob[Any]")
+
+_log = logger("logmq.jobs")
+
+_PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
+_DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
+
+
+def work_plan(group: str, name: str | None, lock_time: Duration | None) -> WorkPlan:
+    """Check the arguments that all workers have. Raises: TypeError, ValueError, RequestError."""
+    check_worker(name := process_name() if name is None else checked(name, str, "name"))
+    lock_ms = None if lock_time is None else duration_ms(lock_time, "lock_time", JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    return WorkPlan(group_name(group), name, lock_ms)
+
+
+def loop_plan(options: JobOptions, topic: str) -> tuple[WorkPlan, float | None]:
+    """Check the arguments of `Topic.jobs`. Returns the worker's plan, and its timeout. Raises: as `work_plan`."""
+    plan = work_plan(options.group, options.name, options.lock_time)
+    prefetch = job_count(options.prefetch, "prefetch", 0)
+    return plan._replace(prefetch=prefetch, topics=[topic]), wait_seconds(options.timeout)
+
+
+def job_count(count: int, name: str, least: int) -> int:
+    """Return `count` if one request can take so many jobs. Raises: TypeError, ValueError."""
+    count = check_count(count, name, least)
+    if count > JOBS_TAKEN_MAX:
+        raise ValueError(f"{name} must be at most {JOBS_TAKEN_MAX}, not {count}")
+    return count
+
+
+def codec_of(topic: str | TopicHandle[Any]) -> ValueCodec:
+    """The codec of a topic's handle, or one for bytes if only its name is given. Raises: TypeError, RequestError."""
+    return topic._codec if isinstance(topic, TopicHandle) else ValueCodec(topic, bytes, int)
+
+
+def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]:
+    """The codecs of some topics, by name. Raises: as `codec_of`."""
+    if isinstance(topics, str | TopicHandle):
+        raise TypeError(f"topics must be a list, such as [{topics!r}]")
+    return {codec.topic: codec for codec in map(codec_of, topics)}
+
+
+class WorkerHandle:
+    """The program's side of a worker. Its jobs refer to it, and so keep the client open."""
+
+    def __init__(
+        self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object], *, raise_errors: bool
+    ) -> None:
+        """`call_soon` reaches the worker's loop from any thread, and raises ClientClosed if it cannot."""
+        self.worker = worker
+        self.call_soon = call_soon
+        self.raise_errors = checked(raise_errors, bool, "raise_errors")
+
+    def __del__(self) -> None:
+        with suppress(ClientClosed, AttributeError):  # the constructor may have failed
+            self.call_soon(self.worker.close_soon)
+
+    def submit(self, hold: Hold) -> None:
+        """Let the worker send a job's outcome. Raises: ClientClosed."""
+        self.call_soon(partial(self.worker.submit, hold))
+
+    def job(self, kind: type[J], hold: Hold, codec: ValueCodec) -> J | None:
+        """The job for the program; None if its value does not have the topic's type, in which case it is rejected."""
+        found = hold.record
+        size = frames.HEADER_SIZE + len(found.value or b"") if hold.is_plain else 1
+        place, time_ms = (hold.topic, hold.partition, found.offset), found.timestamp_ms
+        record = Record(*place, found.value, found.key, tuple(found.headers), time_ms if time_ms >= 0 else None)
+        record.next_offset = found.offset + size
+        if not codec.is_raw and isinstance(record := codec.typed(record), UndecodableMessage):
+            try:
+                _ = record.value
+            except DecodeError as error:
+                _log.error("rejected %s: %s", hold, error)
+                self.submit(hold.decide(Outcome.REJECT, None, _reason(f"DecodeError: {error}")))
+            return None
+        fields: tuple[Any, ...] = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
+        return kind(*fields)
+
+    def next_in_stock(self, kind: type[J], codec: ValueCodec) -> J | None:
+        """The next job that the worker has already taken, if there is one."""
+        while (hold := self.worker.next_in_stock()) is not None:
+            if (job := self.job(kind, hold, codec)) is not None:
+                return job
+        return None
+
+    def jobs(self, kind: type[J], holds: list[Hold], codecs: dict[str, ValueCodec]) -> list[J]:
+        """The jobs for the program, as `job`."""
+        return [job for hold in holds if (job := self.job(kind, hold, codecs[hold.topic])) is not None]
+
+
+class HeldJob(Record[T_co], eq=False, gc=True):
+    """The attributes of a job, and the decision about its outcome."""
+
+    attempt: int = 1
+    """The number of this attempt; the first is 1."""
+    max_attempts: int = 1
+    """The group's limit. If the attempt with this number fails, the job becomes a dead letter."""
+    _hold: Any = None
+    _handle: Any = None
+
+    @property
+    def id(self) -> str:
+        """The job's id within its topic, such as `0-17` for offset 17 of partition 0."""
+        return f"{self.partition}-{self.offset}"
+
+    def __repr__(self) -> str:
+        facts = f"topic={self.topic!r}, id={self.id!r}, attempt={self.attempt}, key={self.key!r}"
+        return f"{type(self).__name__}({facts}, value={self.value!r})"
+
+    def __del__(self) -> None:
+        hold, handle = self._hold, self._handle
+        if hold is not None and hold.ack is None and handle.worker.plan.topics:
+            with suppress(ClientClosed):
+                handle.submit(hold.decide(Outcome.RETRY, None, _DROPPED))
+                _log.warning("%s: %s", hold, _DROPPED)
+
+    def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
+        """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
+        delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
+        hold, text = self._hold, _reason(reason)
+        if hold.ack is not None and (hold.ack.outcome is not outcome or (hold.is_answered and hold.error is None)):
+            why = ", since its worker was closed" if hold.is_given_up else ""
+            raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
+        hold.is_awaited = checked(wait, bool, "wait")
+        self._handle.submit(hold.decide(outcome, delay_ms, text))
+        return wait
+
+    def _end_block(self, error: BaseException | None) -> bool:
+        """Decide the outcome of a `with` block that has none yet. Returns whether to wait for the confirmation."""
+        hold = self._hold
+        if isinstance(error, Exception) and not self._handle.raise_errors:
+            _log.error("%s failed in attempt %d of %d", hold, self.attempt, self.max_attempts, exc_info=error)
+        if hold.ack is not None:
+            return False
+        if error is None:
+            return self._decide(Outcome.DONE, True)
+        with suppress(ClientClosed):
+            if isinstance(error, Exception):
+                return self._decide(Outcome.RETRY, True, None, error)
+            is_ctrl_c = isinstance(error, KeyboardInterrupt) or self._handle.worker.is_ctrl_c()
+            self._decide(Outcome.RETURN if is_ctrl_c else Outcome.RETRY, False, 0, error)
+        return False
+
+    def _not_confirmed(self, error: LogMQError) -> None:
+        """Deal with the failure to confirm the outcome of a `with` block. Raises: `error`, if the loop has to end."""
+        if self._handle.raise_errors or not isinstance(error, LockLost | JobFinished | UnknownJob | TimedOut):
+            raise error
+        _log.warning("%s", error)
+
+    def _suppresses(self, error: BaseException | None) -> bool:
+        """Whether the program continues after a `with` block that has raised `error`."""
+        return isinstance(error, Exception) and not self._handle.raise_errors
+
+
+def _reason(reason: object) -> str:
+    """The text for a reason or an exception. The broker marks the cut if it is too long. Raises: TypeError."""
+    if isinstance(reason, BaseException):
+        reason = "".join(traceback.format_exception_only(reason)).strip()
+    text: str = checked(reason, str, "reason")
+    return text and text[: JOB_REASON_SIZE_MAX + 1].encode(errors="backslashreplace").decode()

@@ -1,0 +1,104 @@
+"""Renews the locks of the jobs that workers hold, three times within each lock time.
+
+It must not run on a thread that runs the program's code, which may block for longer than a lock lasts. So it can serve
+the workers of other event loops, of which it only uses `plan` and `held`. While a job holds the GIL, no thread runs at
+all; then the broker renews the locks (`protocols/kafka/kept_locks.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.job_links import JobLinks
+from logmq.api.kafka.retry import is_transient
+from logmq.api.tasks import Tasks
+from logmq.client.errors import refusal_of
+from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
+from logmq.limits import JOBS_TAKEN_MAX
+from logmq.log_relay import logger
+from logmq.wire.job_messages import JobsRequest
+from logmq.wire.jobs import Ack, Outcome
+
+if TYPE_CHECKING:
+    from logmq.api.jobs.worker import Hold, JobWorker
+
+_log = logger("logmq.jobs")
+
+_RENEWALS_PER_LOCK = 3
+_RETRY_S = 0.25
+
+
+class LockKeeper:
+    """Belongs to the event loop's thread."""
+
+    def __init__(self, cluster: ClusterClient) -> None:
+        self._cluster = cluster
+        self._tasks = Tasks()
+        self._renewing: dict[JobWorker, asyncio.Task[None]] = {}
+
+    def keep(self, worker: JobWorker, lock_s: float) -> None:
+        """From now on renew a worker's locks, the shortest of which lasts `lock_s`. With 0, stop doing so."""
+        if (task := self._renewing.pop(worker, None)) is not None:
+            task.cancel()
+        if lock_s:
+            first_s = lock_s / _RENEWALS_PER_LOCK if task is None else 0  # restarting must not postpone older locks
+            self._renewing[worker] = self._tasks.start(self._renew_forever(worker, first_s, lock_s))
+
+    async def close(self) -> None:
+        """Stop renewing."""
+        await self._tasks.cancel()
+
+    async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
+        interval_s, problem = lock_s / _RENEWALS_PER_LOCK, ""
+        with closing(JobLinks(self._cluster)) as links:
+            while True:
+                await asyncio.sleep(pause_s)
+                pause_s = interval_s
+                try:
+                    await self._renew(links, worker, interval_s)
+                except LogMQError as error:
+                    if is_transient(error):
+                        pause_s = min(interval_s, _RETRY_S)
+                    elif problem != (problem := str(error)):
+                        _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
+
+    async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
+        by_lock: dict[tuple[str, int, int], list[Hold]] = {}
+        for hold in [one for one in list(worker.held) if one.error is None]:
+            by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
+        parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
+        while parts:
+            parts = await self._extend(links, worker, parts[:JOBS_TAKEN_MAX], timeout_s) + parts[JOBS_TAKEN_MAX:]
+
+    async def _extend(
+        self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], timeout_s: float
+    ) -> list[list[Hold]]:
+        """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
+        request = JobsRequest(worker.plan.group, list(map(_extension, parts)), None, keeps_locks=True)
+        try:
+            response = await links.ask(request, timeout_s)
+        except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
+            for hold in [hold for part in parts for hold in part if hold.ack is None]:
+                hold.error = denial
+            raise
+        again = []
+        for part, refusal in zip(parts, response.refusals, strict=True):
+            if refusal is None:
+                continue
+            error = refusal_of(refusal.kinds, refusal.sentence)
+            if isinstance(error, InvalidJobRequest) or is_transient(error):  # the locks are still held
+                raise error
+            if len(part) > 1:
+                again += [[hold] for hold in part if hold.ack is None]
+            elif part[0].ack is None:
+                part[0].error = error
+                _log.warning("cannot renew a lock: %s", error)
+        return again
+
+
+def _extension(part: list[Hold]) -> Ack:
+    first, offsets = part[0], [one.record.offset for one in part]
+    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms)

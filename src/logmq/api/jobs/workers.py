@@ -1,0 +1,70 @@
+"""The workers of one session, with their connections and the renewal of their locks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from logmq.api.jobs.locks import LockKeeper
+from logmq.api.jobs.worker import JobWorker, WorkPlan
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.job_links import JobLinks
+from logmq.api.session.runner import SessionThread
+from logmq.client.errors import ClientClosed
+
+if TYPE_CHECKING:
+    from logmq.api.session.session import ClientSession
+
+_SPARE_MAX = 16
+
+
+class Workers:
+    """Belongs to the event loop's thread."""
+
+    def __init__(
+        self, cluster: ClusterClient, new_session: Callable[[], ClientSession], is_ctrl_c: Callable[[], bool]
+    ) -> None:
+        self._cluster = cluster
+        self._new_session = new_session
+        self._is_ctrl_c = is_ctrl_c
+        self._locks = LockKeeper(cluster)
+        self._open: dict[JobWorker, JobLinks] = {}
+        self._spare: list[JobLinks] = []
+        """The connections of workers that have ended, for the next ones."""
+        self._lock_thread: SessionThread | None = None
+
+    def new(self, plan: WorkPlan, *, shares_loop: bool) -> JobWorker:
+        """A new worker. If the program's own code runs on this loop and may block it, a thread renews the locks."""
+        keep_locks = self._keep_on_thread if shares_loop else self._locks.keep
+        links = self._spare.pop() if self._spare else JobLinks(self._cluster)
+        worker = JobWorker(self._cluster, links, plan, self._ended, keep_locks, self._is_ctrl_c)
+        self._open[worker] = links
+        return worker
+
+    def _ended(self, worker: JobWorker) -> None:
+        self._spare.append(self._open.pop(worker))
+        if len(self._spare) > _SPARE_MAX:
+            self._spare.pop(0).close()
+
+    def _keep_on_thread(self, worker: JobWorker, lock_s: float) -> None:
+        thread = self._lock_thread = self._lock_thread or SessionThread(self._new_session)
+        with suppress(ClientClosed):
+            thread.call_soon(partial(_keep, thread, worker, lock_s))
+
+    async def close(self, *, is_hurried: bool) -> None:
+        """Close all workers, which gives up their jobs."""
+        try:
+            await asyncio.gather(*[worker.close(is_hurried=is_hurried) for worker in list(self._open)])
+        finally:
+            if self._lock_thread is not None:
+                self._lock_thread.close(flush=False)
+            await self._locks.close()
+            for links in [*self._open.values(), *self._spare]:
+                links.close()
+
+
+def _keep(thread: SessionThread, worker: JobWorker, lock_s: float) -> None:
+    thread.session.workers._locks.keep(worker, lock_s)

@@ -1,0 +1,1 @@
+"""Reading messages, with or without a consumer group."""

@@ -1,0 +1,444 @@
+"""Fetches the messages of a topic in the background and passes them to one reader.
+
+    broker --fetch--> a cursor's batches --take--> its records --the reader's thread--> the loop body
+
+There is one fetch at a time for each leader, and the next begins when the reader has started on everything that the
+last one brought. So memory is bounded, and the network works while the reader does.
+
+Each fetch names the leader epoch in which its offsets are valid. After a restart the broker refuses that, and the feed
+asks where the epoch ended. If that is before a cursor, the broker has lost records, and the cursor goes back there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from contextlib import closing, nullcontext
+from itertools import count, islice
+from typing import Any, NamedTuple
+
+from logmq.api.arguments.positions import Parsed, ends_of_epoch, extent_of, resolve
+from logmq.api.kafka.batches import RecordOrigin, decode_batches, end_of
+from logmq.api.kafka.cluster import ClusterClient, Layout
+from logmq.api.kafka.link import Links
+from logmq.api.kafka.requests import FETCH, Code, check
+from logmq.api.kafka.retry import Retry
+from logmq.api.record import Record
+from logmq.api.tasks import Changes, Tasks
+from logmq.client.address import Address
+from logmq.client.errors import ServerError
+from logmq.client.records import offset_at
+from logmq.errors import LogMQError, OffsetOutOfRange, UnknownTopic
+from logmq.limits import MIB
+from logmq.log_relay import logger
+
+_log = logger("logmq.client")
+
+_FETCH_SIZE = MIB
+_FETCH_WAIT_S = 0.5
+"""As in Kafka's clients. A broker that stops waits for the fetches under way."""
+_TAKEN_COUNT = 2_000
+"""Batches are decoded until there are so many records, which the reader gets at once."""
+_WATCH_INTERVAL_S = 2.0
+"""How often the topic is looked up, for partitions that were added."""
+_MISSING_INTERVAL_S = 0.25
+_NO_END = 2**63
+
+
+class ReadPlan(NamedTuple):
+    """What to read. With `until` None it has no end, but stops after `idle_s` seconds without a message if given."""
+
+    topic: str
+    partition: int | None
+    start: Parsed
+    until: Parsed | None
+    idle_s: float | None = None
+
+
+class PartitionCursor:
+    """How far one partition has been read. The reader's thread uses it while it is the feed's `current`."""
+
+    def __init__(self, partition: int, offset: int, end: int = _NO_END, id: int = 0) -> None:
+        self.partition = partition
+        self.id = id
+        self.end = end
+        self.fetched = offset
+        """Where the next fetch begins."""
+        self.batches: Iterator[tuple[list[Record[Any]], int]] | None = None
+        """What was fetched and is not decoded yet."""
+        self.decoded = offset
+        self.records: deque[Record[Any]] = deque()
+        self.handed = offset
+        """The offset after the last message that the reader got."""
+        self.finished = offset
+        """The offset after the last message that the reader is done with."""
+        self.batch_end = -1
+        """The offset after the last list of several messages that the reader got."""
+        self.singly_until = 0
+        """Before this offset the reader gets lists of one message, to find the one that fails its transaction."""
+        self.committed = -1
+        self.transactions: set[object] = set()
+        """Those that are going to commit an offset of it."""
+        self.is_stopped = False
+        self.is_quiet = False
+        """Whether the last fetch found nothing new."""
+
+
+class RecordFeed:
+    """Belongs to the event loop's thread. It begins to fetch with the first `take`."""
+
+    def __init__(self, cluster: ClusterClient, plan: ReadPlan, opening: Tasks, open_feeds: set[RecordFeed]) -> None:
+        """The start is looked up at once, in a task of `opening`. Until it is closed, the feed is in `open_feeds`."""
+        self.plan = plan
+        self._cluster = cluster
+        self._open_feeds = open_feeds
+        self._links = Links()
+        self._tasks = Tasks()
+        self._changes = Changes()
+        self._layout: Layout | None = None
+        """The topic as it was when the offsets here were last known to be valid; None while it does not exist."""
+        self._looking_up = asyncio.Lock()
+        self._starts: dict[int, int] = {}
+        self._cursors: dict[int, PartitionCursor] = {}
+        self._fetchers: dict[tuple[Address | None, tuple[PartitionCursor, ...]], asyncio.Task[None]] = {}
+        self._ready: deque[PartitionCursor] = deque()
+        self._retries: set[Retry] = set()
+        self._failure: Exception | None = None
+        self._has_begun = self._has_ended = self._has_looked_up = False
+        self._closing: asyncio.Task[None] | None = None
+        self.current: PartitionCursor | None = None
+        self.is_close_pending = False
+        """Whether `close_after_message` waits for the reader."""
+        self._opening = opening.start(self._guarded(self._open()))
+        open_feeds.add(self)
+
+    async def opened(self) -> RecordFeed:
+        """Wait until the start is fixed. Raises: UnknownTopic, OffsetOutOfRange, ValueError, TimedOut."""
+        await asyncio.wait([self._opening])
+        if self._failure is not None and not self._has_begun:
+            await self.close()
+            raise self._failure
+        return self
+
+    async def take(self) -> PartitionCursor | None:
+        """A cursor with records for the reader, who is done with the last ones; None at the end. Raises: LogMQError."""
+        if not self._has_begun:
+            await self.opened()
+            self._begin()
+        if self.current is not None and not self.current.is_stopped and self.current.records:
+            return self.current  # the last call was interrupted
+        self._finish_current()
+        began_s = asyncio.get_running_loop().time()
+        while self._closing is None and not self._has_ended:
+            if (cursor := self._next_records()) is not None:
+                self.current = cursor
+                return cursor
+            if self._failure is not None:
+                raise self._failure
+            wait_s = self._wait_s(began_s)
+            self._has_ended = wait_s <= 0
+            if not self._has_ended:
+                await self._changes.wait(wait_s)
+        if self.closes_at_end():
+            await self.close()
+        return None
+
+    def closes_at_end(self) -> bool:
+        """Whether to close the feed once the reader's loop has ended."""
+        return True
+
+    async def close_after_message(self) -> None:
+        """Close the feed while the reader's loop is running."""
+        await self.close()
+
+    def close_soon(self) -> asyncio.Task[None]:
+        """Stop, without waiting for it."""
+        if self._closing is None or self._closing.cancelled():
+            self._closing = asyncio.create_task(self._close())
+            for cursor in self._cursors.values():
+                cursor.is_stopped = True
+            self._changes.notify()
+        return self._closing
+
+    async def close(self) -> None:
+        """Stop. Closing twice is fine."""
+        await asyncio.shield(self.close_soon())
+
+    async def _close(self) -> None:
+        self._opening.cancel()
+        await self._tasks.cancel()
+        self._links.close()
+        self._ready.clear()
+        self._open_feeds.discard(self)
+
+    # -- the reader's side ---------------------------------------------------------------------------------------------
+
+    def _finish_current(self) -> None:
+        """Note that the reader is done with the current cursor, including what it skipped after its last record."""
+        cursor, self.current = self.current, None
+        if cursor is not None and not cursor.records:
+            cursor.finished = cursor.handed = cursor.decoded
+
+    def _next_records(self) -> PartitionCursor | None:
+        while self._ready:
+            cursor = self._ready[0]
+            if not cursor.is_stopped:
+                self._decode(cursor)
+            if cursor.is_stopped or cursor.batches is None:
+                self._ready.popleft()
+                if cursor.decoded >= cursor.end and self._cursors.get(cursor.partition) is cursor:
+                    del self._cursors[cursor.partition]
+                    self._rearrange()
+                self._changes.notify()
+            if not cursor.is_stopped:
+                if cursor.records:
+                    return cursor
+                cursor.finished = cursor.handed = cursor.decoded
+        return None
+
+    def _decode(self, cursor: PartitionCursor) -> None:
+        assert cursor.batches is not None
+        try:
+            for records, end in cursor.batches:
+                selected = records
+                if records and (records[0].offset < cursor.decoded or end > cursor.end):
+                    selected = [one for one in records if cursor.decoded <= one.offset < cursor.end]
+                cursor.records += selected
+                cursor.decoded = max(cursor.decoded, min(end, cursor.end))
+                if len(cursor.records) >= _TAKEN_COUNT and end < cursor.fetched:
+                    return
+        except LogMQError as error:  # the reader gets the records before it first
+            self._fail(error)
+        cursor.batches = None
+
+    def _wait_s(self, began_s: float) -> float:
+        """How long a reader who began at `began_s` waits before it checks again; 0 at the end. Raises: TimedOut."""
+        waited_s = asyncio.get_running_loop().time() - began_s
+        failing = [retry for retry in self._retries if retry.error is not None]
+        if failing:
+            retry = min(failing, key=lambda one: one.began_s)
+            left_s = max(retry.left_s, retry.timeout_s - waited_s)
+            if left_s <= 0:
+                raise retry.timed_out()
+            return min(left_s, _WATCH_INTERVAL_S)
+        if self.plan.until is not None:
+            return _WATCH_INTERVAL_S if self._unread() else 0
+        if self.plan.idle_s is not None and self._is_caught_up():
+            return min(self.plan.idle_s + self._standby_s() - waited_s, _WATCH_INTERVAL_S)
+        return _WATCH_INTERVAL_S
+
+    def _standby_s(self) -> float:
+        """For how long silence does not count as idleness."""
+        return 0.0
+
+    def _is_caught_up(self) -> bool:
+        """Whether the brokers have said that there is nothing more, so that silence means idleness."""
+        return self._has_looked_up and all(one.is_quiet for one in self._cursors.values())
+
+    # -- the start -----------------------------------------------------------------------------------------------------
+
+    async def _open(self) -> None:
+        plan = self.plan
+        try:
+            extent = await extent_of(self._cluster, plan.topic, plan.partition)
+        except UnknownTopic:
+            if plan.until is not None:
+                raise
+            _log.warning("topic %s does not exist; waiting for it", plan.topic)
+            return
+        self._layout = extent.layout
+        self._starts = await resolve(self._cluster, extent, plan.start)
+        if plan.until is not None:
+            ends = await resolve(self._cluster, extent, plan.until, exact=False)
+            spans = [(index, start, ends[index]) for index, start in self._starts.items()]
+            self._cursors = {index: PartitionCursor(index, start, end) for index, start, end in spans if start < end}
+
+    def _begin(self) -> None:
+        if not self._has_begun and self._closing is None:
+            self._has_begun = True
+            self._start(self._watch())
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._tasks.start(self._guarded(work))
+        task.add_done_callback(lambda _: work.close())  # it may be cancelled before it has begun
+        return task
+
+    async def _guarded(self, work: Coroutine[Any, Any, None]) -> None:
+        try:
+            await work
+        except Exception as error:
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
+        """Stop fetching. The reader gets the error after the messages that have arrived."""
+        self._failure = self._failure or error
+        self._rearrange()
+        self._changes.notify()
+
+    def _retry(self, action: str) -> Retry:
+        """Attempts of background work. They never stop, but a reader waits for them only until the deadline."""
+        retry = self._cluster.retry(action)
+        self._retries.add(retry)
+        return retry
+
+    # -- partitions and leaders ----------------------------------------------------------------------------------------
+
+    async def _watch(self) -> None:
+        retry = self._retry(f"read {self.plan.topic}")
+        while True:
+            try:
+                await self._look_up(retry.attempt_s)
+            except LogMQError as error:
+                await retry.pause(error)
+            else:
+                retry.restart()
+                await asyncio.sleep(_MISSING_INTERVAL_S if self._layout is None else _WATCH_INTERVAL_S)
+
+    async def _look_up(self, timeout_s: float) -> None:
+        """Follow the topic's partitions to their leaders. One attempt. Raises: UnknownTopic, if it was deleted."""
+        async with self._looking_up:
+            try:
+                layout = await self._cluster.layout(self.plan.topic, timeout_s)
+            except UnknownTopic:
+                layout = None
+            known = self._layout
+            if known is not None and (layout is None or (layout.id, layout.epoch) != (known.id, known.epoch)):
+                ends = await ends_of_epoch(self._cluster, self.plan.topic, known, layout, timeout_s)
+                if ends is None:
+                    raise ServerError("UNKNOWN_TOPIC", f"topic {self.plan.topic!r} was deleted while it was being read")
+                self._go_back_to(ends, 0 if layout is None else len(layout.leaders))
+            self._layout, self._has_looked_up = layout, True
+            self._found(layout)
+            self._rearrange()
+            self._changes.notify()
+
+    def _go_back_to(self, ends: Mapping[int, int], partition_count: int) -> None:
+        """Continue where the broker's logs diverge from what was read. The reader still gets what has arrived."""
+        self._starts = {index: min(start, ends.get(index, 0)) for index, start in self._starts.items()}
+        for index, cursor in list(self._cursors.items()):
+            end = ends.get(index, 0)
+            known_end = cursor.fetched if cursor.end == _NO_END else cursor.end
+            if known_end > end:
+                lost = (self.plan.topic, index, end, known_end - 1)
+                _log.warning("%s/%d has lost offsets %d to %d, as in a restore; new messages reuse them", *lost)
+            if cursor.end != _NO_END:  # what was to be read beyond there is gone
+                cursor.end = min(cursor.end, end)
+            if cursor.fetched > end or index >= partition_count:
+                del self._cursors[index]
+                self._restart(cursor, end if index < partition_count else None)
+
+    def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:
+        """Replace a cursor that was removed by one at `offset`, which is None if the partition is gone."""
+        if offset is not None and offset < cursor.end:
+            self._cursors[cursor.partition] = PartitionCursor(cursor.partition, offset, cursor.end)
+
+    def _found(self, layout: Layout | None) -> None:
+        """Add cursors for partitions that are new, which are read from their beginning."""
+        if layout is not None and self.plan.until is None:
+            for index in range(len(layout.leaders)) if self.plan.partition is None else [self.plan.partition]:
+                if index not in self._cursors and index < len(layout.leaders):
+                    self._cursors[index] = PartitionCursor(index, self._starts.get(index, 0))
+
+    def _unread(self) -> list[PartitionCursor]:
+        """The cursors to fetch for. A feed with an end reads one partition after the other."""
+        unread = (one for one in self._cursors.values() if not one.is_stopped)
+        return list(unread) if self.plan.until is None else list(islice(unread, 1))
+
+    def _rearrange(self) -> None:
+        """Keep one fetcher for each leader, with the cursors of its partitions."""
+        if self._closing is not None:
+            return
+        leaders = () if self._layout is None else self._layout.leaders
+        by_leader: dict[Address | None, list[PartitionCursor]] = {}
+        for cursor in self._unread() if self._failure is None else ():
+            leader = leaders[cursor.partition] if cursor.partition < len(leaders) else None
+            by_leader.setdefault(leader, []).append(cursor)
+        selected = {(leader, tuple(cursors)) for leader, cursors in by_leader.items()}
+        for key in self._fetchers.keys() - selected:
+            self._fetchers.pop(key).cancel()
+        for key in selected - self._fetchers.keys():
+            self._fetchers[key] = self._start(self._keep_fetching(key[1]))
+
+    # -- fetching ------------------------------------------------------------------------------------------------------
+
+    async def _keep_fetching(self, cursors: Sequence[PartitionCursor]) -> None:
+        retry = self._retry(f"read {self.plan.topic}")
+        try:
+            # A fetch that waits for new messages holds up its connection, also after it was cancelled.
+            with closing(Links()) if self.plan.until is None else nullcontext(self._links) as links:
+                own = frozenset(cursors)
+                for turn in count():
+                    await self._changes.until(lambda: own.isdisjoint(self._ready))
+                    first = turn % len(cursors)  # the first partition may use up the whole response
+                    await self._fetch_or_pause(links, [*cursors[first:], *cursors[:first]], retry)
+        finally:
+            self._retries.discard(retry)
+
+    async def _fetch_or_pause(self, links: Links, cursors: Sequence[PartitionCursor], retry: Retry) -> None:
+        try:
+            await self._fetch(links, cursors, retry.attempt_s)
+            retry.restart()
+        except LogMQError as error:
+            await retry.pause(error)
+            try:
+                await self._look_up(retry.attempt_s)
+            except LogMQError as next_error:
+                await retry.pause(next_error)
+            await asyncio.sleep(0)  # the lookup may have cancelled this task, whose cursors are then gone
+        self._changes.notify()
+
+    async def _fetch(self, links: Links, cursors: Sequence[PartitionCursor], timeout_s: float) -> None:
+        """Fetch once for cursors with the same leader."""
+        layout = self._layout
+        assert layout is not None
+        must_know = self.plan.until is not None or self.plan.idle_s is not None
+        wait_s = 0 if must_know and not all(one.is_quiet for one in cursors) else _FETCH_WAIT_S
+        limits = {"leader_epoch": layout.epoch, "size_max": _FETCH_SIZE}
+        partitions = [{"index": one.partition, "offset": one.fetched, **limits} for one in cursors]
+        topics = [{"id": layout.id, "partitions": partitions}]
+        request = {"wait_ms": int(wait_s * 1000), "size_max": _FETCH_SIZE, "topics": topics}
+        leader = layout.leader(self.plan.topic, cursors[0].partition)
+        answer = await links.ask(leader, FETCH, request, timeout_s + wait_s)
+        check(answer.code, f"topic {self.plan.topic!r}")
+        if self._layout is None or self._layout.epoch != layout.epoch:
+            return  # a late answer, whose records the broker may have lost since
+        results = list(zip(cursors, answer.topics[0].partitions, strict=True))
+        is_quiet = not any(result.code or result.records for _, result in results)
+        for cursor, result in results:
+            cursor.is_quiet = is_quiet
+            self._arrived(cursor, result)
+        for cursor, result in results:
+            if result.code and cursor.batches is None:
+                await self._recover(cursor, result.code, timeout_s)
+
+    def _arrived(self, cursor: PartitionCursor, result: Any) -> None:
+        end = None if result.code else end_of(result.records)
+        if end is not None:
+            source = RecordOrigin(self.plan.topic, cursor.partition, cursor.id)
+            cursor.fetched, cursor.batches = end, decode_batches(result.records, result.aborted, source)
+            self._ready.append(cursor)
+            self._changes.notify()
+        elif not result.code and cursor.end != _NO_END:  # the rest was removed by compaction
+            self._skip(cursor, cursor.end)
+
+    def _skip(self, cursor: PartitionCursor, offset: int) -> None:
+        cursor.fetched, cursor.batches = offset, iter([([], offset)])
+        self._ready.append(cursor)
+
+    async def _recover(self, cursor: PartitionCursor, code: int, timeout_s: float) -> None:
+        """Continue after messages that were deleted. Raises: the error for any other code."""
+        topic, partition, offset = self.plan.topic, cursor.partition, cursor.fetched
+        if code == Code.OFFSET_OUT_OF_RANGE:
+            extent = await extent_of(self._cluster, topic, partition)
+            start, end = extent.starts[partition], extent.ends[partition]
+            if offset > end:
+                raise OffsetOutOfRange(offset, start, end)
+            if offset < start:
+                _log.warning("offsets %d to %d of %s/%d were deleted unread", offset, start - 1, topic, partition)
+                self._skip(cursor, start)
+            return
+        if code == Code.CORRUPT_MESSAGE:
+            async with self._cluster.http(timeout_s) as link:  # its error says where reading can continue
+                await offset_at(link, topic, partition, str(offset))
+        check(code, f"partition {topic}/{partition}")

@@ -1,0 +1,274 @@
+"""A feed whose partitions are assigned by a consumer group, and whose progress is committed.
+
+Heartbeats run in the background, so a slow reader stays a member. When the group revokes a partition, the reader
+gets no further message of it; once it is done with the one that it has, its offset is committed and the partition is
+released. A rebalance therefore delivers nothing twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from itertools import count
+from typing import Any
+
+from logmq.api.kafka.cluster import ClusterClient, Layout
+from logmq.api.kafka.member import GroupMemberClient
+from logmq.api.kafka.retry import Retry
+from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
+from logmq.api.tasks import Changes, Tasks
+from logmq.client.errors import PartitionLost
+from logmq.errors import LogMQError
+from logmq.log_relay import logger
+
+_log = logger("logmq.client")
+
+_COMMIT_INTERVAL_S = 0.5
+_LEAVE_S = 3.0
+"""How long closing tries to commit and to leave the group. It is short so that Ctrl-C ends a program promptly."""
+_STANDBY_S = 60.0
+"""A member without partitions is not idle for this long. By default, those of a dead member are free after 45 s."""
+_CURSOR_IDS = count(1)
+
+
+class GroupFeed(RecordFeed):
+    """With `auto_commit`, the offsets of messages that the reader is done with are committed twice a second."""
+
+    def __init__(
+        self,
+        cluster: ClusterClient,
+        plan: ReadPlan,
+        opening: Tasks,
+        open_feeds: set[RecordFeed],
+        group: str,
+        *,
+        auto_commit: bool,
+    ) -> None:
+        super().__init__(cluster, plan, opening, open_feeds)
+        self.group = group
+        self._auto_commit = auto_commit
+        self._member = GroupMemberClient(cluster, group, plan.topic, self._follow_assignment)
+        self._retries.add(self._member.retry)
+        self._committing = asyncio.Lock()
+        """Commits are made one after another, so that an older offset never overwrites a newer one."""
+        self._membership = Tasks()
+        self._assignment_work = Changes()
+        """Notified when there may be a partition to release or to adopt."""
+        self._left_uncommitted: list[int] = []
+        self._singly_until: dict[int, int] = {}
+        """By partition, for the cursors that read it again."""
+
+    def cursor(self, cursor_id: int, partition: int) -> PartitionCursor | None:
+        """The cursor that delivered a message, if the member still owns its partition. For any thread."""
+        cursor = self._cursors.get(partition)
+        return cursor if cursor is not None and cursor.id == cursor_id else None
+
+    async def commit(self, reached: Mapping[PartitionCursor, int] | None = None) -> None:
+        """Commit these offsets, or all that the reader was given. Raises: PartitionLost, TimedOut."""
+        if reached is None:
+            if self._left_uncommitted:
+                raise PartitionLost(self.plan.topic, self._left_uncommitted[0])
+            await self._commit(self._cluster.retry(f"commit for group {self.group!r}"), self._handed)
+        else:
+            await self.commit_with(reached, self._cluster.retry(f"commit for group {self.group!r}"))
+
+    async def commit_with(self, reached: Mapping[PartitionCursor, int], retry: Retry, **transaction: Any) -> None:
+        """Commit offsets, as part of a transaction if its fields are given. Raises: as `commit`."""
+
+        def still_owned() -> Mapping[PartitionCursor, int]:
+            for cursor in reached:
+                if self._cursors.get(cursor.partition) is not cursor:
+                    raise PartitionLost(self.plan.topic, cursor.partition)
+            return {cursor: max(offset, cursor.committed) for cursor, offset in reached.items()}
+
+        await self._commit(retry, still_owned, **transaction)
+
+    def transaction_ended(
+        self, transaction: object, cursor: PartitionCursor, committed: int | None, *, rewind: bool
+    ) -> None:
+        """Note a transaction's outcome. With `rewind`, the partition is read again from the group's offset."""
+        cursor.committed = max(cursor.committed, committed or 0)
+        if rewind:
+            self._drop(cursor)
+            self._rearrange()
+            self._assignment_work.notify()
+        cursor.transactions.discard(transaction)
+        self._changes.notify()
+
+    def deliver_singly(self, cursor: PartitionCursor) -> None:
+        """When the partition is read again, hand out what the reader has had so far one message at a time."""
+        self._singly_until[cursor.partition] = max(cursor.handed, cursor.singly_until)
+
+    # -- following the group -------------------------------------------------------------------------------------------
+
+    def _found(self, layout: Layout | None) -> None:
+        """Join the group, now that the topic exists."""
+        if layout is None or self._closing is not None or self._failure is not None:
+            return
+        self._member.read(layout.id)
+        if not self._membership:
+            self._membership.start(self._guarded(self._member.stay()))
+            self._start(self._maintain())
+
+    def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:
+        """Read the partition again from the group's offset, which the broker has restored together with the log."""
+        cursor.is_stopped = True
+        self._assignment_work.notify()
+
+    def _is_caught_up(self) -> bool:
+        is_reading = self._member.has_joined and self._member.owned == self._cursors.keys() == self._member.assigned
+        return (is_reading or self._layout is None) and super()._is_caught_up()
+
+    def _standby_s(self) -> float:
+        return 0.0 if self._cursors or self._layout is None else _STANDBY_S
+
+    def _follow_assignment(self) -> None:
+        """Stop reading partitions that are no longer assigned."""
+        if not self._cursors.keys() <= self._member.owned:
+            _log.warning("group %s has expelled this member; it joins again", self.group)
+        for cursor in list(self._cursors.values()):
+            if cursor.partition not in self._member.owned:
+                self._drop(cursor)
+            elif cursor.partition not in self._member.assigned:
+                cursor.is_stopped = True
+        self._rearrange()
+        self._changes.notify()
+        self._assignment_work.notify()
+
+    def _finish_current(self) -> None:
+        if self.current is not None and self.current.is_stopped:
+            self._assignment_work.notify()
+        super()._finish_current()
+
+    def _drop(self, cursor: PartitionCursor) -> None:
+        cursor.is_stopped = True
+        if self._cursors.get(cursor.partition) is cursor:
+            del self._cursors[cursor.partition]
+
+    async def _maintain(self) -> None:
+        """Commit progress, release partitions, and begin to read new ones."""
+        retry, loop = self._retry(f"keep the offsets of group {self.group!r}"), asyncio.get_running_loop()
+        due_s = loop.time()
+        while True:
+            try:
+                if (done := self._releasable()) or loop.time() >= due_s:
+                    due_s = loop.time() + _COMMIT_INTERVAL_S
+                    await self._commit_once(self._finished, retry.attempt_s)
+                    self._release(done)
+                await self._adopt(retry.attempt_s)
+            except LogMQError as error:
+                await retry.pause(error)
+                continue
+            retry.restart()
+            if not self._releasable() and not self._unadopted():
+                await self._assignment_work.wait(max(0.0, due_s - loop.time()))
+
+    def _releasable(self) -> set[int]:
+        """The revoked partitions of which the reader is not processing a message."""
+        taken = set(self._member.owned - self._member.assigned)
+        if self.current is not None and self._cursors.get(self.current.partition) is self.current:
+            taken.discard(self.current.partition)
+        return taken
+
+    def _release(self, partitions: set[int]) -> None:
+        partitions -= self._member.assigned
+        if partitions:
+            for cursor in [self._cursors[index] for index in partitions if index in self._cursors]:
+                self._drop(cursor)
+            self._member.release(partitions)
+            self._changes.notify()
+
+    def _unadopted(self) -> frozenset[int]:
+        """The assigned partitions that have no cursor yet; none while the topic is missing."""
+        return frozenset() if self._layout is None else self._member.assigned - self._cursors.keys()
+
+    async def _adopt(self, timeout_s: float) -> None:
+        """Add cursors for newly assigned partitions, at the group's offsets or else at the plan's start."""
+        new, session = self._unadopted(), self._member.session
+        if not new:
+            return
+        committed = await self._member.committed(new, timeout_s)
+        await self._look_up(timeout_s)  # the partitions may be new, and the offsets of a later epoch
+        if session == self._member.session and self._closing is None:
+            for index in sorted(new & self._unadopted()):
+                cursor = PartitionCursor(index, committed.get(index, self._starts.get(index, 0)), id=next(_CURSOR_IDS))
+                cursor.committed, cursor.singly_until = committed.get(index, -1), self._singly_until.get(index, 0)
+                self._cursors[index] = cursor
+            self._rearrange()
+            self._changes.notify()
+
+    # -- committing ----------------------------------------------------------------------------------------------------
+
+    def _finished(self) -> dict[PartitionCursor, int]:
+        """What to commit automatically. That includes a new group's start, so a restart does not skip from "latest"."""
+        cursors = [one for one in self._cursors.values() if self._auto_commit and not one.transactions]
+        reached = {one: one.finished for one in cursors if one.finished > one.committed}
+        return {one: offset for one, offset in reached.items() if not one.transactions}  # the reader's thread goes on
+
+    def _handed(self) -> dict[PartitionCursor, int]:
+        return {one: one.handed for one in list(self._cursors.values()) if one.handed > one.committed}
+
+    async def _commit(
+        self, retry: Retry, choose: Callable[[], Mapping[PartitionCursor, int]], **transaction: Any
+    ) -> None:
+        await retry.run(lambda timeout_s: self._commit_once(choose, timeout_s, **transaction))
+
+    async def _commit_once(
+        self, choose: Callable[[], Mapping[PartitionCursor, int]], timeout_s: float, **transaction: Any
+    ) -> None:
+        async with self._committing:
+            if reached := choose():
+                offsets = {cursor.partition: offset for cursor, offset in reached.items()}
+                await self._member.commit(offsets, timeout_s, **transaction)
+                for cursor, offset in reached.items() if not transaction else ():
+                    cursor.committed = offset
+
+    # -- the end -------------------------------------------------------------------------------------------------------
+
+    def closes_at_end(self) -> bool:
+        """Without `auto_commit` the member stays after the last message, since the reader may have yet to commit."""
+        return self._auto_commit or self._closing is not None or (self.is_close_pending and not self._handed())
+
+    async def close_after_message(self) -> None:
+        """Hand out nothing more, but stay a member until the reader has finished and committed what it has."""
+        self.is_close_pending = self._has_ended = True
+        for cursor in self._cursors.values():
+            cursor.is_stopped = True
+        self._changes.notify()
+        if self.current is None and self.closes_at_end():
+            await self.close()
+
+    async def close(self) -> None:
+        """Commit what the reader is done with, and leave. If a transaction still needs the member, that comes later."""
+        closing = self.close_soon()
+        if not self._is_needed():
+            await asyncio.shield(closing)
+
+    def abandon_transactions(self) -> None:
+        """Let `close` not wait for transactions. Nothing that they have consumed is committed."""
+        for cursor in [one for one in self._cursors.values() if one.transactions]:
+            self._drop(cursor)
+        self._changes.notify()
+
+    def _is_needed(self) -> bool:
+        return any(cursor.transactions for cursor in self._cursors.values())
+
+    async def _close(self) -> None:
+        try:
+            self._opening.cancel()
+            await self._tasks.cancel()
+            await self._changes.until(lambda: not self._is_needed())
+            async with asyncio.timeout(_LEAVE_S):
+                retry = Retry(f"commit for group {self.group!r}", _LEAVE_S / 2)
+                await self._commit(retry, self._finished)
+                await self._membership.cancel()
+                await retry.run(self._member.leave)
+        except (LogMQError, TimeoutError) as error:
+            reason = str(error) or f"no answer within {_LEAVE_S:g} s"
+            _log.warning("could not leave group %s, which may deliver the last messages again: %s", self.group, reason)
+        finally:
+            await self._membership.cancel()
+            self._member.close()
+            self._left_uncommitted = [cursor.partition for cursor in self._handed()]
+            self._cursors.clear()
+            await super()._close()

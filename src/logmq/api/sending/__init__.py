@@ -1,0 +1,1 @@
+"""Writing messages: one at a time, through a buffer, or in a transaction."""

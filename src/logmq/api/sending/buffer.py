@@ -1,0 +1,202 @@
+"""Messages that are sent without waiting for each, with bounded memory and an exact account of what was stored."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any
+
+from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.sending.sender import Sender
+from logmq.api.tasks import Changes
+from logmq.client.errors import OutcomeUnknown, SendError
+from logmq.clock import monotonic
+from logmq.limits import KIB, MIB
+
+_CHUNK_SIZE = 256 * KIB
+"""The caller hands its messages to the sender when they have this size, or after `_LINGER_S`."""
+_LINGER_S = 0.005
+_TICK_S = 0.0005
+"""Messages within this time share one reading of the date, which costs a tenth as much as a whole message."""
+_UNANSWERED_SIZE_MAX = 3 * MIB
+_OVERHEAD_SIZE = 150
+"""The memory that a message takes beside its bytes."""
+_NUMBER = attrgetter("number")
+
+
+@dataclass(eq=False, slots=True)
+class _Flush:
+    """A wait for the messages with numbers below `end`."""
+
+    end: int
+    unanswered_count: int
+
+
+class SendBuffer:
+    """`add` may be called from any thread; everything else belongs to the event loop's.
+
+    `call_soon` runs a function on the loop. The buffer is in `unfinished` while it has something to send or to report.
+    No message after one that has failed is sent any more, so in each partition the stored ones have no gap.
+    """
+
+    def __init__(
+        self,
+        codec: ValueCodec,
+        sender: Sender,
+        unfinished: set[SendBuffer],
+        call_soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        self._outgoing = codec.outgoing
+        self._now_ms = codec.now_ms
+        self._next_tick_s, self._time_ms = 0.0, 0
+        self._topic = codec.topic
+        self._sender = sender
+        self._unfinished = unfinished
+        self._call_soon = call_soon
+        self._added: list[Outgoing] = []
+        self._chunk_left = _CHUNK_SIZE
+        self._is_lingering = False
+        self._chunk_start = self._unanswered_count = 0
+        self._flushes: set[_Flush] = set()
+        self._changes = Changes()
+        self._failure: tuple[int, Exception] | None = None
+        self._not_stored: set[int] = set()
+        self._unknown: set[int] = set()
+        self.taken_count = 0
+        self.error: SendError | None = None
+        """The failure, once it has been raised."""
+        self.waiting_since_s = 0.0
+        self.is_withdrawn = False
+
+    def add(self, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> bool:
+        """Take a message; returns whether the caller must now wait for `drain`. Raises: TypeError, SendError."""
+        if self.error is not None:
+            raise self.error
+        if (now_s := monotonic()) >= self._next_tick_s:
+            self._next_tick_s, self._time_ms = now_s + _TICK_S, self._now_ms()
+        message = self._outgoing(self, self._time_ms, value, key, headers, timestamp, partition)
+        self._added.append(message)
+        if not self._is_lingering:
+            self._is_lingering = True
+            try:
+                self._call_soon(self._linger)
+            except BaseException:  # the client is closed, which the next message must find out too
+                self._is_lingering = False
+                raise
+        self._chunk_left = left = self._chunk_left - len(message.body) - _OVERHEAD_SIZE
+        return left < 0
+
+    async def drain(self) -> None:
+        """Send what was added, and wait while too much is unanswered. Raises: SendError."""
+        size, self._chunk_left = _CHUNK_SIZE - self._chunk_left, _CHUNK_SIZE
+        self._hand_over()
+        count, self._chunk_start = self.taken_count - self._chunk_start, self.taken_count
+        count_max = count * _UNANSWERED_SIZE_MAX // max(size, _CHUNK_SIZE)  # if all were like these
+        await asyncio.sleep(0)  # a caller on this loop may never wait for anything else
+        await self._changes.until(lambda: self._unanswered_count <= count_max)
+        if self._failure is not None:
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Wait until everything that was added is durable. Raises: SendError."""
+        self._hand_over()
+        flush = _Flush(self.taken_count, self._unanswered_count)
+        self._flushes.add(flush)
+        try:
+            await self._changes.until(lambda: not flush.unanswered_count)  # others may go on adding
+        finally:
+            self._flushes.discard(flush)
+        if self._failure is not None:
+            await self._changes.until(lambda: not self._unanswered_count)
+            self._unfinished.discard(self)
+            number, cause = self._failure  # perhaps an earlier message by now
+            stored = _Stored(self.taken_count, frozenset(self._not_stored | self._unknown))
+            self.error = SendError(number, cause, stored, frozenset(self._unknown))
+            raise self.error from cause
+
+    def abandon(self) -> None:
+        """At the end of the buffer's block: if that was interrupted, closing the client does not wait for the rest."""
+        if self._added or self._unanswered_count:
+            self._unfinished.discard(self)
+            self._unfinished = set()
+
+    def withdraw(self) -> None:
+        """At the end of `send_many`: if it was interrupted, what has not been sent yet is never sent."""
+        self._added.clear()
+        if self._unanswered_count:
+            self.is_withdrawn = True
+            self._sender.drop_withdrawn()
+
+    def _linger(self) -> None:
+        self._unfinished.add(self)
+        asyncio.get_running_loop().call_later(_LINGER_S, self._stop_lingering)
+
+    def _stop_lingering(self) -> None:
+        self._is_lingering = False
+        self._hand_over()
+
+    def _hand_over(self) -> None:
+        messages = self._added[:]
+        del self._added[: len(messages)]  # another thread may have added more
+        for number, message in enumerate(messages, self.taken_count):
+            message.number = number
+        self.taken_count += len(messages)
+        if self._failure is not None:
+            self._not_stored.update(map(_NUMBER, messages))
+        elif messages:
+            self._unfinished.add(self)
+            if not self._unanswered_count:
+                self.waiting_since_s = asyncio.get_running_loop().time()
+            self._unanswered_count += len(messages)
+            self._sender.submit(self._topic, messages)
+        else:
+            self._answered(())
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        """See `SendListener.stored`."""
+        self._answered(messages)
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        """See `SendListener.failed`."""
+        (self._unknown if isinstance(error, OutcomeUnknown) else self._not_stored).update(map(_NUMBER, messages))
+        unsent = []
+        if self._failure is None or messages[0].number < self._failure[0]:
+            self._failure, self._chunk_left = (messages[0].number, error), -1
+            unsent = self._sender.withdraw(self, after=messages[0].number)
+        self._not_stored.update(map(_NUMBER, unsent))
+        self._answered([*messages, *unsent])
+
+    def _answered(self, messages: Sequence[Outgoing]) -> None:
+        self._unanswered_count -= len(messages)
+        for flush in self._flushes:
+            flush.unanswered_count -= sum(map(flush.end.__gt__, map(_NUMBER, messages)))
+        if not self._unanswered_count and not self._added and self._failure is None:
+            self._unfinished.discard(self)
+        self._changes.notify()
+
+
+class _Stored(AbstractSet[int]):
+    """The numbers below `end` except some, without memory for each."""
+
+    def __init__(self, end: int, excepted: frozenset[int]) -> None:
+        self._numbers = range(end)
+        self._excepted = excepted
+
+    def __contains__(self, number: object) -> bool:
+        return number in self._numbers and number not in self._excepted
+
+    def __iter__(self) -> Iterator[int]:
+        return (number for number in self._numbers if number not in self._excepted)
+
+    def __len__(self) -> int:
+        return len(self._numbers) - len(self._excepted)
+
+    def __repr__(self) -> str:
+        return f"<{len(self)} of the numbers from 0 to {len(self._numbers) - 1}>"
+
+    @classmethod
+    def _from_iterable(cls, numbers: Any) -> frozenset[Any]:  # for the operators of a set
+        return frozenset(numbers)

@@ -1,0 +1,96 @@
+"""Chooses the partition of each message that is sent to a topic."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
+
+import msgspec
+
+from logmq.api.arguments.values import Outgoing
+from logmq.api.kafka.cluster import ClusterClient, Layout
+from logmq.api.kafka.key_hashes import partitions_of
+from logmq.api.kafka.retry import is_transient
+from logmq.client.address import Address
+from logmq.client.errors import ProtocolViolation
+from logmq.client.http_link import RequestRefused
+from logmq.wire.partitioner import KeyHash
+
+_FRESH_S = 5.0
+"""For how long a topic's layout is used, and so how soon keys follow partitions that were added."""
+
+
+class Route:
+    """A topic's partitions and their leaders, as last seen."""
+
+    def __init__(self, cluster: ClusterClient, topic: str) -> None:
+        self._cluster = cluster
+        self._loop = asyncio.get_running_loop()
+        self._fresh_until_s = float("-inf")
+        self._key_hash: KeyHash = "murmur2"
+        self._has_keys = False
+        self._turn = -1
+        self.topic = topic
+        self.layout = Layout(b"", ())
+        self.partition_count = 0
+
+    def leader(self, partition: int) -> Address | None:
+        """The leader of a partition; None if there is none."""
+        return self.layout.leaders[partition] if partition < self.partition_count else None
+
+    def expire(self) -> None:
+        """Make the next message wait for `refresh`."""
+        self._fresh_until_s = float("-inf")
+
+    def can_place(self, messages: list[Outgoing]) -> bool:
+        """Whether `place` can be called without a `refresh` before it."""
+        if not self._has_keys and any(one.key is not None for one in messages):
+            self._has_keys = True
+            self.expire()
+        named = [one.partition for one in messages if one.partition is not None]
+        return self._loop.time() < self._fresh_until_s and (not named or max(named) < self.partition_count)
+
+    async def refresh_leaders(self, timeout_s: float) -> None:
+        """Look up the topic, which the broker creates if it is missing and that is allowed. One attempt."""
+        self.layout = await self._cluster.layout(self.topic, timeout_s, create=True)
+        if len(self.layout.leaders) != self.partition_count:
+            self.partition_count = len(self.layout.leaders)
+            self.expire()
+
+    async def refresh(self, timeout_s: float) -> None:
+        """Look up the topic and how its keys are placed. One attempt."""
+        await self.refresh_leaders(timeout_s)
+        if self._has_keys and self.partition_count > 1:
+            self._key_hash = await self._key_hash_in_use(timeout_s)
+        self._fresh_until_s = self._loop.time() + _FRESH_S
+
+    async def _key_hash_in_use(self, timeout_s: float) -> KeyHash:
+        """murmur2, as in Kafka's Java client, unless the broker has found that librdkafka places the topic's keys."""
+        try:
+            async with self._cluster.http(timeout_s) as link:
+                answer = await link.ask("GET", f"/topics/{self.topic}/partitioner")
+        except (RequestRefused, ProtocolViolation) as error:  # an older broker, or a port without HTTP
+            if is_transient(error):
+                raise
+            return "murmur2"
+        return "crc32" if msgspec.json.decode(answer)["partitioner"] == "crc32" else "murmur2"
+
+    def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:
+        """The messages by partition. Those without key and partition stay together, in a partition chosen in turn."""
+        count = self.partition_count
+        self._turn = default = (self._turn + 1) % count
+        keys = [one.key for one in messages if one.key is not None and one.partition is None] if count > 1 else []
+        of_keys = partitions_of(keys, count, self._key_hash)
+        placed: dict[int, list[Outgoing]] = defaultdict(list)
+        if len(keys) == len(messages):
+            for one, partition in zip(messages, of_keys, strict=True):
+                placed[partition].append(one)
+            return placed
+        remaining = iter(of_keys)
+        for one in messages:
+            if one.partition is not None:
+                placed[one.partition].append(one)
+            else:
+                placed[default if one.key is None else next(remaining, default)].append(one)
+        return placed

@@ -1,0 +1,490 @@
+"""Sends messages: chooses their partitions, combines them into batches, and retries without storing any twice.
+
+Each partition has a queue and at most one batch in flight. What arrives meanwhile, from any thread or task, becomes the
+next batch, and the batches for one broker share a request. A batch that is sent again keeps its producer id and
+sequence number, by which the broker recognises it (KIP-98).
+
+Calls with different deadlines share these queues. So attempts go on for as long as a queue has messages, and a timer
+removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
+last moved. The messages of an interrupted call are removed in the same way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import accumulate, filterfalse, groupby
+from math import inf
+from operator import attrgetter
+from typing import Any, Protocol
+
+from logmq.api.arguments.values import Outgoing
+from logmq.api.kafka.batches import ClientProducer, encode_batch
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.requests import INIT_PRODUCER_ID, PRODUCE, Code, check, refusal
+from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, is_in_doubt, is_transient
+from logmq.api.sending.routing import Route
+from logmq.api.tasks import Tasks
+from logmq.client.address import Address
+from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
+from logmq.errors import LogMQError, UnknownPartition
+from logmq.limits import KIB, MIB
+from logmq.records import frames
+from logmq.records.records import varint_at
+
+_BATCH_SIZE_MAX = 768 * KIB
+_BATCH_COUNT_MAX = 8_000
+"""With what the batch adds to each record, both stay below the default `max.message.bytes`."""
+_REQUEST_SIZE_MAX = 8 * MIB
+_REQUEST_LIMIT = 100 * MIB
+"""By default a broker closes the connection at a larger request, without an answer."""
+_SEQUENCE_MASK = 0x7FFFFFFF
+_TIMER_MIN_S = 0.02
+"""Deadlines are checked no more often than this, since a check looks at every waiting message."""
+_CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
+_STALL_S = 0.1
+"""A timer that is later than this shows that the event loop was blocked."""
+_OWNER, _BODY, _TIME = attrgetter("owner"), attrgetter("body"), attrgetter("timestamp_ms")
+
+
+class SendListener(Protocol):
+    """The source of messages, which is told their outcome."""
+
+    waiting_since_s: float
+    """When it began to wait for them, by the event loop's clock."""
+    is_withdrawn: bool
+    """Whether those that have not been sent are no longer wanted."""
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it."""
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        """These messages were not stored; with OutcomeUnknown they may have been."""
+
+
+class _Nobody:
+    """Owns the messages of a batch whose callers have been told that the outcome is unknown."""
+
+    waiting_since_s, is_withdrawn = 0.0, True
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        pass
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        pass
+
+
+_NOBODY = _Nobody()
+
+
+class _Lane:
+    """The messages for one partition."""
+
+    def __init__(self, route: Route, partition: int) -> None:
+        self.route = route
+        self.partition = partition
+        self.queue: list[Outgoing] = []
+        self.batch: list[Outgoing] = []
+        """The messages in flight, or waiting to be sent again."""
+        self.sent_s: float | None = None
+        """When the batch was sent, while it waits for the answer."""
+        self.is_busy = False
+        self.retry: Retry | None = None
+        self.count_max = _BATCH_COUNT_MAX
+        """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
+        self.producer: ClientProducer | None = None
+        self.sequence = 0
+        self._encoded = b""
+
+    def __str__(self) -> str:
+        return f"{self.route.topic}/{self.partition}"
+
+    def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
+        """The batch to send: the last one again, or the next from the queue."""
+        if not self.batch:
+            if producer != self.producer:
+                self.producer, self.sequence = producer, 0
+            bodies = list(map(_BODY, self.queue[: self.count_max]))
+            count = max(1, bisect_right(list(accumulate(map(len, bodies))), size_max))
+            self.batch = self.queue[:count]
+            del self.queue[:count]
+            times = list(map(_TIME, self.batch))
+            self._encoded = encode_batch(bodies[:count], times, producer, self.sequence, transactional=transactional)
+        return self._encoded
+
+    def take(self) -> list[Outgoing]:
+        """Remove the batch, whose outcome is known."""
+        batch, self.batch, self._encoded = self.batch, [], b""
+        return batch
+
+
+class Sender:
+    """Belongs to the event loop's thread. Messages wait for the tasks in `held_by` that run when they are submitted."""
+
+    def __init__(
+        self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, transactional_id: str | None = None
+    ) -> None:
+        self._cluster = cluster
+        self._routes = routes
+        self._transactional_id = transactional_id
+        self._held_by = held_by
+        self._loop = asyncio.get_running_loop()
+        self._tasks = Tasks()
+        self._unrouted: dict[str, list[Outgoing]] = {}
+        self._routing: dict[str, Retry] = {}
+        """For the topics in `_unrouted` that are being looked up."""
+        self._lanes: dict[tuple[str, int], _Lane] = {}
+        self._timer: asyncio.Handle | None = None
+        self._ready: list[_Lane] = []
+        self._is_closed = False
+        self._getting_id = asyncio.Lock()
+        self.producer: ClientProducer | None = None
+        """Requested when it is needed; a transaction sets its own."""
+
+    def submit(self, topic: str, messages: list[Outgoing]) -> None:
+        """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
+        if self._is_closed:
+            _fail(messages, ClientClosed())
+            return
+        if self._timer is None:
+            self._set_timer(self._cluster.timeout_s)
+        if topic in self._unrouted:
+            self._unrouted[topic] += messages
+        else:
+            self._unrouted[topic] = messages
+            self._loop.call_soon(self._route, topic)
+
+    def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
+        """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
+        withdrawn: list[Outgoing] = []
+        for queue in [*self._unrouted.values(), *[lane.queue for lane in self._lanes.values()]]:
+            withdrawn += _removed(queue, lambda one: one.owner is owner and one.number > after)
+        return withdrawn
+
+    def drop_withdrawn(self) -> None:
+        """Remove the unsent messages of all owners that have set `is_withdrawn` in this turn of the loop."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = self._loop.call_soon(self._expire)
+
+    async def close(self) -> None:
+        """Fail what is still under way."""
+        self._is_closed = True
+        self._ready.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        await self._tasks.cancel()
+        for lane in list(self._lanes.values()):
+            _fail(lane.take(), OutcomeUnknown("the client was closed before the broker answered"))
+            _fail(_emptied(lane.queue), ClientClosed())
+        while self._unrouted:
+            _fail(self._unrouted.popitem()[1], ClientClosed())
+
+    def _start(self, work: Coroutine[Any, Any, None], resume: Callable[[], None]) -> None:
+        """Run `work`. `asyncio.run` cancels all tasks before the client is closed; then `resume` takes over."""
+
+        def ended(task: asyncio.Task[None]) -> None:
+            if task.cancelled() and not self._is_closed:
+                resume()
+
+        self._tasks.start(work).add_done_callback(ended)
+
+    # -- deadlines -----------------------------------------------------------------------------------------------------
+
+    def _set_timer(self, delay_s: float) -> None:
+        delay_s = max(_TIMER_MIN_S, delay_s)
+        self._timer = self._loop.call_later(delay_s, self._on_timer, self._loop.time() + delay_s)
+
+    def _on_timer(self, due_s: float) -> None:
+        """If the program has kept the loop from running, the messages first get the time for one attempt."""
+        if self._loop.time() > due_s + _STALL_S:
+            self._timer = self._loop.call_later(ATTEMPT_MIN_S, self._expire)
+        else:
+            self._expire()
+
+    def _expire(self) -> None:
+        """Fail the messages whose time is up, and set the timer for the next."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        waiting = [(self._unrouted[topic], retry) for topic, retry in self._routing.items()]
+        busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
+        for lane, retry in busy:
+            self._expire_batch(lane, retry)
+        waiting += [(lane.queue, retry) for lane, retry in busy]
+        for queue, retry in waiting:
+            self._expire_queue(queue, retry)
+        waiting += [(lane.batch, retry) for lane, retry in busy]
+        deadlines = [one for messages, retry in waiting for one in _deadlines(messages, retry).values() if one > -inf]
+        if busy or self._unrouted:
+            self._set_timer(min(min(deadlines, default=inf) - self._loop.time(), self._cluster.timeout_s))
+
+    def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
+        if late := self._late_owners(queue, retry):
+            _fail(_removed(queue, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
+
+    def _expire_batch(self, lane: _Lane, retry: Retry) -> None:
+        """A batch that the broker may have stored cannot change. It is repeated as long as anybody waits for it."""
+        if not (late := self._late_owners(lane.batch, retry)):
+            return
+        if lane.sent_s is None and not retry.in_doubt:
+            lane.queue[:0] = lane.take()
+        elif lane.sent_s is None or self._loop.time() >= lane.sent_s + ATTEMPT_MIN_S:
+            overdue = [one for one in lane.batch if one.owner in late]
+            _fail(overdue, retry.timed_out(in_doubt=True))
+            for one in overdue:
+                one.owner = _NOBODY
+            if lane.sent_s is None and len(overdue) == len(lane.batch):
+                self._retire(lane)
+                lane.take()
+                retry.in_doubt = False
+
+    def _late_owners(self, messages: list[Outgoing], retry: Retry) -> set[SendListener]:
+        now_s = self._loop.time()
+        return {owner for owner, deadline_s in _deadlines(messages, retry).items() if deadline_s <= now_s}
+
+    # -- to the partitions' queues -------------------------------------------------------------------------------------
+
+    def _route(self, topic: str) -> None:
+        """Place all messages that were submitted in the last turn of the loop."""
+        if self._is_closed:
+            return
+        route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
+        if route.can_place(self._unrouted[topic]) and not self._held_by:
+            self._enqueue(route, self._take_unrouted(topic))
+        else:
+            self._routing.setdefault(topic, self._cluster.retry(f"send to {topic}"))
+            self._start(self._route_later(route), partial(self._route, topic))
+
+    async def _route_later(self, route: Route) -> None:
+        try:
+            await self._held_by.wait()
+            await self._look_up(route)
+            if not route.can_place(self._unrouted[route.topic]):  # messages that came meanwhile may need more
+                await self._look_up(route)
+        except Exception as error:
+            _fail(self._take_unrouted(route.topic), error)
+        else:
+            self._enqueue(route, self._take_unrouted(route.topic))
+
+    async def _look_up(self, route: Route) -> None:
+        """Refresh a route, unless its messages expire first. Raises: errors that retrying cannot cure."""
+        retry = self._routing[route.topic]
+        while self._unrouted[route.topic]:
+            try:
+                await route.refresh(retry.full_attempt_s)
+                return
+            except LogMQError as error:
+                if not is_transient(error):
+                    raise
+                pause_s = retry.failed(error)
+            self._expire()
+            await asyncio.sleep(pause_s if self._unrouted[route.topic] else 0)
+
+    def _take_unrouted(self, topic: str) -> list[Outgoing]:
+        self._routing.pop(topic, None)
+        return self._unrouted.pop(topic)
+
+    def _enqueue(self, route: Route, messages: list[Outgoing]) -> None:
+        if not messages:
+            return
+        misplaced = []
+        for partition, placed in route.place(messages).items():
+            if partition >= route.partition_count:
+                misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
+                continue
+            key = (route.topic, partition)
+            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
+            lane.queue += placed
+            if not lane.is_busy:
+                self._schedule(lane)
+        for placed, error in misplaced:  # last, so that their owners can withdraw the others
+            _fail(placed, error)
+
+    def _schedule(self, *lanes: _Lane) -> None:
+        """Send each lane's next batch after this turn of the loop, in which more messages may arrive."""
+        for lane in lanes:
+            lane.is_busy = bool(lane.queue or lane.batch)
+            if not lane.is_busy:
+                lane.retry = None
+                continue
+            lane.retry = lane.retry or self._cluster.retry(f"send to {lane}")
+            if not self._ready:
+                self._loop.call_soon(self._dispatch)
+            self._ready.append(lane)
+
+    def _dispatch(self) -> None:
+        by_leader: dict[Address | None, list[_Lane]] = {}
+        for lane in _emptied(self._ready):
+            by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
+        for lanes in by_leader.values():
+            self._start(self._send(lanes), partial(self._schedule, *lanes))
+
+    # -- to the brokers ------------------------------------------------------------------------------------------------
+
+    async def _send(self, lanes: list[_Lane]) -> None:
+        """Make one attempt for lanes with the same leader, and schedule what is left."""
+        try:
+            answers = await self._request(lanes)
+            errors = {lane: self._settle(lane, answer) for lane, answer in answers.items()}
+        except Exception as error:
+            errors = dict.fromkeys(lanes, error)
+        pauses = {lane: self._pause_after(lane, error) for lane, error in errors.items() if error is not None}
+        retrying = [lane for lane, pause_s in pauses.items() if pause_s is not None]
+        self._schedule(*[lane for lane in lanes if pauses.get(lane) is None])
+        if retrying:
+            pause_s = min([pauses[lane] or 0 for lane in retrying])
+            self._start(self._refresh(retrying, pause_s), partial(self._schedule, *retrying))
+            self._expire()
+
+    async def _request(self, lanes: list[_Lane]) -> dict[_Lane, Any]:
+        """Send the lanes' batches; returns the answer for each."""
+        first = lanes[0]
+        timeout_s = _retry_of(first).full_attempt_s
+        link = await self._cluster.links.to(first.route.layout.leader(first.route.topic, first.partition), timeout_s)
+        producer = self.producer or await self._new_producer(timeout_s)
+        size_max, transactional = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes)), bool(self._transactional_id)
+        sent = {(lane.route.topic, lane.partition): lane for lane in lanes if lane.queue or lane.batch}
+        topics: dict[str, list[dict[str, object]]] = {}
+        for (topic, partition), lane in sent.items():
+            records = lane.seal(producer, size_max, transactional=transactional)
+            lane.sent_s = self._loop.time()
+            topics.setdefault(topic, []).append({"index": partition, "records": records})
+        request = {
+            "transactional_id": self._transactional_id,
+            "timeout_ms": int(timeout_s * 1000),
+            "topics": [{"name": topic, "partitions": partitions} for topic, partitions in topics.items()],
+        }
+        try:
+            answer = await link.ask(PRODUCE, request, timeout_s)
+        except BaseException:
+            for lane in sent.values():
+                _retry_of(lane).in_doubt = True
+            raise
+        finally:
+            for lane in sent.values():
+                lane.sent_s = None
+        return {sent[topic.name, one.index]: one for topic in answer.topics for one in topic.partitions}
+
+    async def _new_producer(self, timeout_s: float) -> ClientProducer:
+        async with self._getting_id:
+            if self.producer is None:
+                _, answer = await self._cluster.ask_any(INIT_PRODUCER_ID, {"timeout_ms": 0}, timeout_s)
+                check(answer.code, "the producer")
+                self.producer = ClientProducer(answer.producer_id, answer.epoch)
+            return self.producer
+
+    def _settle(self, lane: _Lane, answer: Any) -> Exception | None:
+        """Act on the broker's answer for a batch; returns an error that concerns the whole lane."""
+        if not answer.code:
+            _report_stored(lane, answer)
+            return None
+        error, retry = refusal(answer.code, f"partition {lane}", answer.reason), _retry_of(lane)
+        if answer.code in _CAUSED_BY_A_MESSAGE:
+            batch = lane.take()
+            if len(batch) > 1:
+                lane.queue[:0], lane.count_max = batch, len(batch) // 2
+                return None
+            if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
+                self._retire(lane)
+            lane.retry = None
+            _fail(batch, error)
+            return None
+        if answer.code == Code.OUT_OF_ORDER_SEQUENCE and not retry.in_doubt and not self._transactional_id:
+            self._retire(lane)  # the broker has lost earlier batches, as after a restore from a backup
+            lane.queue[:0] = lane.take()
+            return None
+        retry.in_doubt |= is_in_doubt(error)
+        return error
+
+    def _pause_after(self, lane: _Lane, error: Exception) -> float | None:
+        """How long to wait before the lane's next attempt; None if its messages have failed permanently."""
+        retry = _retry_of(lane)
+        if isinstance(error, ConnectionLost) and lane.batch and len(lane.batch[0].body) > _REQUEST_LIMIT:
+            self._retire(lane)
+            lane.retry, size = None, len(lane.batch[0].body)
+            reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
+            _fail(lane.take(), OutcomeUnknown(f"{error}; {reason}"))
+        elif isinstance(error, LogMQError) and is_transient(error):
+            return retry.failed(error)
+        else:
+            self._give_up(lane, error)
+        return None
+
+    def _give_up(self, lane: _Lane, error: Exception) -> None:
+        """Fail all messages of a lane with `error`."""
+        retry, batch, unsent = _retry_of(lane), lane.take(), _emptied(lane.queue)
+        lane.retry = None
+        if retry.in_doubt:
+            self._retire(lane)
+            _fail(_emptied(batch), OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
+        _fail(batch + unsent, error)
+
+    def _retire(self, lane: _Lane) -> None:
+        """Stop using the lane's producer id for new batches, since its next sequence number is not known."""
+        if self.producer == lane.producer and not self._transactional_id:
+            self.producer = None
+
+    async def _refresh(self, lanes: list[_Lane], pause_s: float) -> None:
+        """After a pause, look for new leaders and try again."""
+        await asyncio.sleep(pause_s)
+        timeout_s = _retry_of(lanes[0]).full_attempt_s
+        for route in {lane.route for lane in lanes}:
+            with suppress(LogMQError):  # the attempt fails in the same way
+                await route.refresh_leaders(timeout_s)
+        for lane in lanes:
+            if lane.partition >= lane.route.partition_count:  # the topic was created again with fewer
+                self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
+            self._schedule(lane)
+
+
+def _retry_of(lane: _Lane) -> Retry:
+    assert lane.retry is not None
+    return lane.retry
+
+
+def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, float]:
+    """When the time is up for each owner of these messages."""
+    began_s, timeout_s = retry.began_s, retry.timeout_s
+    return {
+        owner: -inf if owner.is_withdrawn else max(began_s, owner.waiting_since_s) + timeout_s
+        for owner in set(map(_OWNER, messages))
+    }
+
+
+def _removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
+    chosen = list(filter(is_chosen, queue))
+    queue[:] = filterfalse(is_chosen, queue)
+    return chosen
+
+
+def _report_stored(lane: _Lane, answer: Any) -> None:
+    batch, lane.retry = lane.take(), None
+    lane.sequence = (lane.sequence + len(batch)) & _SEQUENCE_MASK
+    lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
+    is_plain = answer.log_start_offset < -1  # see `pack_stored` in protocols/kafka/produce_response.py
+    offset = -2 - answer.log_start_offset if is_plain else answer.base_offset
+    for owner, run in groupby(batch, _OWNER):
+        messages = list(run)
+        owner.stored(messages, lane.partition, offset if is_plain or answer.base_offset >= 0 else -1)
+        offset += sum(map(_frame_size, messages)) if is_plain else len(messages)
+
+
+def _frame_size(message: Outgoing) -> int:
+    """The size of a message in a plain topic. Its body has the length of a null key before that of the value."""
+    return frames.HEADER_SIZE + varint_at(message.body, 1)[0]
+
+
+def _fail(messages: list[Outgoing], error: Exception) -> None:
+    for owner, run in groupby(messages, _OWNER):
+        owner.failed(list(run), error)
+
+
+def _emptied(items: list[Any]) -> list[Any]:
+    taken = items.copy()
+    items.clear()
+    return taken

@@ -1,0 +1,245 @@
+"""Transactions: messages and consumed offsets that are committed atomically (KIP-98, KIP-447, KIP-890).
+
+A transaction collects everything in memory and goes to the broker when its block ends. So it is open there for a few
+round trips, however long the block takes, and a block that raises has nothing to undo.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+from uuid import uuid4
+
+from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.kafka.batches import ClientProducer
+from logmq.api.kafka.cluster import TRANSACTION, ClusterClient, CoordinatorClient
+from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, RequestType
+from logmq.api.kafka.retry import Retry, is_transient
+from logmq.api.reading.feed import PartitionCursor
+from logmq.api.reading.group_feed import GroupFeed
+from logmq.api.record import Record
+from logmq.api.sending.sender import Sender
+from logmq.api.tasks import Changes, Tasks
+from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
+from logmq.errors import LogMQError
+from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
+from logmq.log_relay import logger
+
+_log = logger("logmq.client")
+
+_ID_PREFIX = "logmq-client-"
+_TIMEOUT_MIN_MS = 10_000
+_ABORT_S = 3.0
+"""A transaction that cannot be aborted in this time is aborted by the broker when it times out."""
+_REFUSALS_OF_A_MESSAGE = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
+_OF_THE_SYSTEM = (LogMQError, ConnectionError, TimeoutError, MemoryError)
+_PLAIN_TOPIC = re.compile(r"topic \S+ is plain")
+"""A plain topic refuses every transaction, but Kafka's only code for that is INVALID_RECORD."""
+
+
+@dataclass(slots=True)
+class Consumed:
+    """The offsets `[first, end)` of one partition, which a transaction has consumed."""
+
+    feed: GroupFeed
+    first: int
+    end: int
+    count: int = 0
+
+
+class Draft:
+    """What a transaction has collected. Belongs to the thread or task that runs its block."""
+
+    def __init__(self, find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]]) -> None:
+        self._find = find
+        self.messages: dict[str, list[Outgoing]] = {}
+        self.consumed: dict[PartitionCursor, Consumed] = {}
+        self.failure: Exception | None = None
+        self.waiting_since_s = 0.0
+        self.is_withdrawn = False
+        self.is_deciding = False
+        """Whether the broker may have been asked to commit it."""
+        self._unanswered_count = 0
+        self._answers = Changes()
+
+    def send(self, codec: ValueCodec, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> None:
+        """Add a message. Raises: TypeError, ValueError."""
+        message = codec.outgoing(self, codec.now_ms(), value, key, headers, timestamp, partition)
+        self.messages.setdefault(codec.topic, []).append(message)
+
+    def consume(self, records: Iterable[Record[Any]]) -> None:
+        """Add the offsets after messages. Raises: TypeError, ValueError, PartitionLost."""
+        for record in records:
+            feed, cursor = self._find(record)
+            cursor.transactions.add(self)
+            span = self.consumed.setdefault(cursor, Consumed(feed, record.offset, record.next_offset))
+            span.first, span.end = min(span.first, record.offset), max(span.end, record.next_offset)
+            span.count += 1
+
+    async def write(self, sender: Sender) -> None:
+        """Send the messages, and wait until each has an outcome."""
+        self._unanswered_count = sum(map(len, self.messages.values()))
+        for topic, messages in self.messages.items():
+            sender.submit(topic, messages)
+        await self._answers.until(lambda: not self._unanswered_count)
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        """See `SendListener.stored`."""
+        self._answered(len(messages))
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        """See `SendListener.failed`."""
+        self.failure = self.failure or error
+        self._answered(len(messages))
+
+    def _answered(self, count: int) -> None:
+        self._unanswered_count -= count
+        self._answers.notify()
+
+    async def discard(self, error: BaseException) -> None:
+        """Drop the transaction, whose block has raised `error`."""
+        self.aborted(error)
+
+    def committed(self) -> None:
+        """Tell the subscriptions that the transaction was committed, on the event loop."""
+        for cursor, span in self.consumed.items():
+            span.feed.transaction_ended(self, cursor, span.end, rewind=False)
+
+    def aborted(self, error: BaseException) -> None:
+        """Let the subscriptions deliver the consumed messages again, on the event loop.
+
+        A message that may have caused `error` would block its loop forever. So if it is the only one that the loop is
+        at, it counts as done when the loop goes on. The messages of a batch come again one by one, which isolates it.
+        """
+        is_suspect = _may_be_caused_by_a_message(error)
+        for cursor, span in self.consumed.items():
+            is_alone = len(self.consumed) == 1 and span.count == 1 and cursor.finished <= span.first
+            is_alone &= span.end != cursor.batch_end  # the last message of a batch stands for all of it
+            if is_suspect and not is_alone:
+                span.feed.deliver_singly(cursor)
+            elif is_suspect:
+                _log.warning("if its loop goes on, the message at offset %d is skipped after %r", span.first, error)
+            span.feed.transaction_ended(self, cursor, None, rewind=not (is_suspect and is_alone))
+
+
+def _may_be_caused_by_a_message(error: BaseException) -> bool:
+    """Whether the same transaction with other messages might succeed, unlike after a missing right or an outage."""
+    if isinstance(error, ServerError):
+        return error.code in _REFUSALS_OF_A_MESSAGE and not _PLAIN_TOPIC.match(error.reason)
+    return isinstance(error, DecodeError) or (isinstance(error, Exception) and not isinstance(error, _OF_THE_SYSTEM))
+
+
+class TransactionRunner:
+    """Commits drafts. It keeps a pool of transactional ids, one for each concurrent transaction."""
+
+    def __init__(self, cluster: ClusterClient, new_sender: Callable[[str], Sender]) -> None:
+        self._cluster = cluster
+        self._new_sender = new_sender
+        self._idle: list[_Producer] = []
+        self.running = Tasks()
+
+    async def commit(self, draft: Draft) -> None:
+        """Store a draft. Cancelling the caller aborts it, unless it is too late. Raises: as `Transaction`."""
+        task = self.running.start(self._commit(draft))
+        try:
+            error = await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if not draft.is_deciding:
+                task.cancel()
+            raise
+        if error is not None:
+            raise error
+
+    async def _commit(self, draft: Draft) -> Exception | None:
+        producer = self._idle.pop() if self._idle else _Producer(self._cluster, self._new_sender)
+        try:
+            if draft.messages or draft.consumed:
+                await producer.commit(draft)
+        except BaseException as error:
+            draft.aborted(error)
+            await producer.sender.close()
+            if not isinstance(error, Exception):
+                raise
+            return error
+        draft.committed()
+        self._idle.append(producer)
+        return None
+
+
+class _Producer:
+    """One transactional id. It is not used again after a failure."""
+
+    def __init__(self, cluster: ClusterClient, new_sender: Callable[[str], Sender]) -> None:
+        self._cluster = cluster
+        self._id = f"{_ID_PREFIX}{uuid4()}"
+        self._coordinator = CoordinatorClient(cluster, cluster.links, TRANSACTION, self._id)
+        self._used_s = 0.0
+        self.sender = new_sender(self._id)
+
+    async def commit(self, draft: Draft) -> None:
+        await self._prepare()
+        try:
+            await self._write(draft)
+        except (Exception, asyncio.CancelledError):
+            await self.sender.close()
+            with suppress(LogMQError):
+                await self._end(Retry("abort the transaction", _ABORT_S), commit=False)
+            raise
+        draft.is_deciding = True
+        await self._end(self._cluster.retry("commit the transaction"), commit=True)
+
+    async def _prepare(self) -> None:
+        """Get a producer id, also after a pause in which the broker may have forgotten the last one."""
+        now_s = asyncio.get_running_loop().time()
+        if self.sender.producer is None or now_s - self._used_s > _TIMEOUT_MIN_MS / 1000:
+            timeout_ms = min(max(self._cluster.timeout_s * 1000, _TIMEOUT_MIN_MS), TRANSACTION_TIMEOUT_MAX_MS)
+            request = {"transactional_id": self._id, "timeout_ms": int(timeout_ms)}
+            await self._renew(self._cluster.retry("begin a transaction"), INIT_PRODUCER_ID, request)
+        self._used_s = now_s
+
+    async def _write(self, draft: Draft) -> None:
+        await draft.write(self.sender)
+        if isinstance(draft.failure, OutcomeUnknown):  # whatever was stored is aborted
+            cause = draft.failure.__cause__ or draft.failure
+            raise TimedOut(f"the transaction was aborted: {cause}") from cause
+        if draft.failure is not None:
+            raise draft.failure
+        by_feed: dict[GroupFeed, dict[PartitionCursor, int]] = {}
+        for cursor, span in draft.consumed.items():
+            by_feed.setdefault(span.feed, {})[cursor] = span.end
+        for feed, reached in by_feed.items():
+            retry = self._cluster.retry(f"add the offsets of group {feed.group!r} to the transaction")
+            await feed.commit_with(reached, retry, api=TXN_OFFSET_COMMIT, **self._identity())
+
+    async def _end(self, retry: Retry, *, commit: bool) -> None:
+        await self._renew(retry, END_TXN, self._identity() | {"commit": commit}, decides=commit)
+
+    async def _renew(self, retry: Retry, api: RequestType, request: dict[str, Any], *, decides: bool = False) -> None:
+        """Send a request whose response has the producer's next id and epoch."""
+
+        async def attempt(timeout_s: float) -> None:
+            try:
+                answer = await self._coordinator.ask(api, request, timeout_s)
+                self._coordinator.check(answer.code)
+            except LogMQError as error:
+                retry.in_doubt |= decides and is_transient(error)
+                raise
+            self.sender.producer = ClientProducer(answer.producer_id, answer.epoch)
+
+        try:
+            await retry.run(attempt)
+        except LogMQError as error:
+            # An error such as a revoked login says nothing about an earlier attempt whose response was lost.
+            was_aborted = isinstance(error, ServerError) and error.code == "TRANSACTION_ABORTED"
+            if retry.in_doubt and not was_aborted and not isinstance(error, OutcomeUnknown):
+                raise OutcomeUnknown(f"the transaction may or may not have been committed: {error}") from error
+            raise
+
+    def _identity(self) -> dict[str, Any]:
+        assert self.sender.producer is not None
+        producer_id, epoch = self.sender.producer
+        return {"transactional_id": self._id, "producer_id": producer_id, "epoch": epoch}

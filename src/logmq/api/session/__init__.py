@@ -1,0 +1,1 @@
+"""The asyncio session under the public classes, and how their calls reach it from threads and tasks."""

@@ -1,0 +1,207 @@
+"""What the blocking and the asynchronous classes have in common: all that happens in the caller's thread or task."""
+
+from __future__ import annotations
+
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from operator import call
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+
+from logmq.api.arguments import positions
+from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
+from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
+from logmq.api.reading.group_feed import GroupFeed
+from logmq.api.record import Record
+from logmq.api.sending.buffer import SendBuffer
+from logmq.api.sending.transactions import Draft
+from logmq.api.session.session import ClientSession
+from logmq.arguments import check_count, checked
+from logmq.client.errors import ClientClosed
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+Key: TypeAlias = str | bytes
+Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
+
+
+class JobOptions(NamedTuple):
+    """The arguments of `Topic.jobs`, before they are checked."""
+
+    group: str
+    timeout: Duration | None
+    prefetch: int
+    lock_time: Duration | None
+    name: str | None
+    raise_errors: bool
+
+
+class TopicHandle(Generic[T]):
+    """A topic's name and type."""
+
+    def __init__(self, name: str, kind: object, now_ms: Callable[[], int]) -> None:
+        self._codec = ValueCodec(name, kind, now_ms)
+
+    @property
+    def name(self) -> str:
+        """The topic's name."""
+        return self._codec.topic
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.name!r}, type={self._codec.type_name})"
+
+    def _plan_read(self, start: object, until: object, partition: int | None) -> ReadPlan:
+        return self._plan(start, partition)._replace(until=positions.parse(until, "until", self._codec.now_ms()))
+
+    def _plan_subscription(
+        self, group: str | None, start: object, timeout: Duration | None, partition: int | None, auto_commit: bool
+    ) -> ReadPlan:
+        checked(auto_commit, bool, "auto_commit")
+        if group is not None and group_name(group) and partition is not None:
+            raise ValueError("a group assigns the partitions: use either group= or partition=")
+        return self._plan(start, partition)._replace(idle_s=wait_seconds(timeout))
+
+    def _plan(self, start: object, partition: int | None) -> ReadPlan:
+        if partition is not None:
+            partition = check_count(partition, "partition")
+        return ReadPlan(self.name, partition, positions.parse(start, "start", self._codec.now_ms()), None)
+
+    def _typed(self, record: Record[Any] | None) -> Record[T] | None:
+        return None if record is None else self._codec.typed(record)
+
+
+@contextmanager
+def one_call(pending: SendBuffer, call_soon: Callable[[Callable[[], None]], object] = call) -> Iterator[None]:
+    """The block of `send_many`: nothing is sent after it has ended, and an error says how far it came."""
+    try:
+        yield
+    except BaseException as error:
+        with suppress(ClientClosed):
+            call_soon(pending.withdraw)
+        if isinstance(error, Exception) and pending.error is None and not isinstance(error, ClientClosed):
+            error.add_note(f"send_many stored the first {pending.taken_count} messages before this error")
+        raise
+
+
+class FeedReader(ABC, Generic[T]):
+    """Hands out the records of a feed, and notes how far the program has come."""
+
+    def __init__(self, feed: RecordFeed, codec: ValueCodec, session: ClientSession) -> None:
+        self._feed = feed
+        self._session = session
+        self._typed = None if codec.is_raw else codec.typed
+        self._cursor = PartitionCursor(-1, 0)
+        self._loops: set[weakref.ref[Any]] = set()
+        """The `for` loops that are running."""
+
+    def _for_loop(self, iterator: R) -> R:
+        """Count a loop as running for as long as `iterator` exists, to which only that loop refers."""
+        self._loops.add(weakref.ref(iterator, self._loop_ended))
+        return iterator
+
+    def _loop_ended(self, loop: weakref.ref[Any]) -> None:
+        self._loops.discard(loop)
+        if self._feed.is_close_pending and self._feed.closes_at_end():
+            self._close_in_finalizer()
+
+    @abstractmethod
+    def _close_in_finalizer(self) -> None:
+        """Close the feed. A finalizer can run on any thread."""
+
+    def __del__(self) -> None:
+        self._close_in_finalizer()
+
+    async def _close(self) -> None:
+        await (self._feed.close_after_message() if self._loops else self._feed.close())
+
+    def _next_nowait(self) -> Record[T] | None:
+        """The next record; None if the feed must be asked for more. The program is done with the last one."""
+        cursor = self._cursor
+        cursor.finished = cursor.handed
+        if not cursor.records or cursor.is_stopped:
+            return None
+        record = cursor.records.popleft()
+        cursor.handed = record.next_offset
+        return record if self._typed is None else self._typed(record)
+
+    def _batch_nowait(self, size: int) -> list[Record[T]]:
+        """The next records, as `_next_nowait`."""
+        cursor = self._cursor
+        cursor.finished = cursor.handed
+        if not cursor.records or cursor.is_stopped:
+            return []
+        count = 1 if cursor.records[0].offset < cursor.singly_until else min(size, len(cursor.records))
+        take = cursor.records.popleft
+        batch = [take() for _ in range(count)]
+        cursor.handed = batch[-1].next_offset
+        if count > 1:
+            cursor.batch_end = cursor.handed
+        return batch if self._typed is None else list(map(self._typed, batch))
+
+    async def _commit(self, message: Record[T] | None) -> None:
+        if not isinstance(self._feed, GroupFeed):
+            raise ValueError("only subscribe(group=...) has offsets to commit")
+        if message is None:
+            await self._feed.commit()
+            return
+        feed, cursor = self._session.source_of(message)
+        if feed is not self._feed:
+            raise ValueError("the message is from another subscription")
+        await feed.commit({cursor: message.next_offset})
+
+
+class TransactionBlock:
+    """The contents of a transaction, which go to the broker when its block ends."""
+
+    _draft: Draft | None = None
+
+    def send(
+        self,
+        topic: TopicHandle[T],
+        value: T | None,
+        *,
+        key: Key | None = None,
+        headers: Headers | None = None,
+        timestamp: datetime | None = None,
+        partition: int | None = None,
+        delay: Duration | None = None,
+        due: datetime | None = None,
+        dedup_id: Key | None = None,
+    ) -> None:
+        """Add a message to the transaction. Nothing is sent before the block ends.
+
+        `topic` is a handle from `log.topic(...)`, and the other arguments are the same as for `Topic.send`. Raises
+        `TypeError` for an argument of the wrong type.
+        """
+        if not isinstance(topic, TopicHandle):
+            raise TypeError(f"topic must be a handle from log.topic(...), not {type(topic).__name__}")
+        headers = with_job_headers(headers, delay, due, dedup_id)
+        self._open_draft().send(topic._codec, value, key, headers, timestamp, partition)
+
+    def consumed(self, messages: Record[Any] | Iterable[Record[Any]]) -> None:
+        """Commit the group's offsets for one message, or for several, as part of the transaction.
+
+        The messages must come from `subscribe(group=...)` on the same client. With `auto_commit`, call this before the
+        loop asks for the next message or batch, because that would commit the earlier ones outside the transaction.
+
+        Raises `PartitionLost` if the group has moved a partition to another member, and `ValueError` for a message that
+        was read without a group.
+        """
+        self._open_draft().consume([messages] if isinstance(messages, Record) else messages)
+
+    def _begin(self, session: ClientSession) -> None:
+        if self._draft is not None:
+            raise RuntimeError("the transaction has already begun")
+        self._draft = Draft(session.source_of)
+
+    def _open_draft(self) -> Draft:
+        if self._draft is None:
+            raise RuntimeError("a transaction can only be used inside its with block")
+        return self._draft
+
+    def _end(self) -> Draft:
+        draft, self._draft = self._open_draft(), None
+        return draft

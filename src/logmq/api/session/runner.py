@@ -1,0 +1,210 @@
+"""Runs a `ClientSession` on a thread of its own, for callers that block.
+
+The caller's thread only waits on a lock. So any number of threads can call, also ones that run an event loop, and
+Ctrl-C interrupts the wait. Under gevent the thread is a real one, and a waiting greenlet lets the others run.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import os
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from importlib import import_module
+from typing import Any, Protocol, TypeVar
+
+from logmq.api.session.process import close_with_child
+from logmq.api.session.session import ClientSession
+from logmq.client.errors import ClientClosed
+from logmq.log_relay import relayed_logging
+from logmq.loops import new_loop
+from logmq.threads import gevent_monkey, refuse_eventlet, unpatched
+
+T = TypeVar("T")
+
+_POLL_S = 0.2
+"""How often a waiting thread checks that the loop still runs. On Windows it notices Ctrl-C only then."""
+_IMPORTED_BY_THE_LOOP = ("uvloop", "cramjam", "encodings.idna")
+"""Under gevent the caller imports these first: a real thread that waits for a patched import lock may never wake up."""
+
+
+class _Signal(Protocol):
+    """Set by the loop's thread, and waited for by one caller."""
+
+    def set(self) -> None: ...
+
+    def wait(self, timeout_s: float) -> bool: ...
+
+
+class _ThreadSignal:
+    __slots__ = ("_lock", "set")
+
+    def __init__(self) -> None:
+        self._lock = _thread.allocate_lock()
+        self._lock.acquire()
+        self.set = self._lock.release
+
+    def wait(self, timeout_s: float) -> bool:
+        return self._lock.acquire(True, timeout_s)
+
+
+class _GreenletSignal:
+    def __init__(self) -> None:
+        self._hub = import_module("gevent").get_hub()
+        self._event = import_module("gevent.event").Event()
+
+    def set(self) -> None:
+        self._hub.loop.run_callback_threadsafe(self._event.set)
+
+    def wait(self, timeout_s: float) -> bool:
+        return bool(self._event.wait(timeout_s))
+
+
+class SessionThread:
+    """A session and its thread. `closed` makes the error for calls after `close`. Safe to use from any thread."""
+
+    def __init__(
+        self, new_session: Callable[[], ClientSession], closed: Callable[[], ClientClosed] = ClientClosed
+    ) -> None:
+        self._closed = closed
+        self._process = os.getpid()
+        self._is_closing = self._has_ended = False
+        self._failure: BaseException | None = None
+        self._ended: _Signal | None = None
+        refuse_eventlet()
+        monkey = gevent_monkey()
+        self._new_signal: Callable[[], _Signal] = _ThreadSignal if monkey is None else _GreenletSignal
+        self._thread_id: Callable[[], int] = unpatched("get_ident")
+        started = self._new_signal()
+        if monkey is None:
+            threading.Thread(target=self._run, args=(new_session, started), name="logmq-client", daemon=True).start()
+        else:
+            for module in _IMPORTED_BY_THE_LOOP:
+                with suppress(ImportError):
+                    import_module(module)
+            unpatched("start_new_thread")(self._run, (new_session, started))
+        self._wait(started)
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the loop and wait for its result; an interruption cancels it. Raises: ClientClosed."""
+        if self._thread_id() == self._own_thread and os.getpid() == self._process:
+            work.close()
+            raise RuntimeError("cannot wait for a LogMQ client on its own I/O thread, where a finalizer may run")
+        done, tasks = self._new_signal(), list[asyncio.Task[T]]()
+
+        def begin() -> None:
+            tasks.append(self._loop.create_task(work))
+            tasks[0].add_done_callback(lambda _: done.set())
+
+        try:
+            self.call_soon(begin)
+            self._wait(done)
+        except BaseException:
+            try:
+                self.call_soon(lambda: tasks[0].cancel() if tasks else work.close())
+            except ClientClosed:
+                if not tasks:
+                    work.close()
+            raise
+        if tasks[0].cancelled():
+            raise self._closed()
+        return tasks[0].result()
+
+    def call_soon(self, work: Callable[[], object]) -> None:
+        """Let the loop run `work`, and do not wait. Raises: ClientClosed."""
+        if os.getpid() != self._process:
+            raise ClientClosed("this buffer, subscription or transaction was opened before a fork; open another")
+        if self._is_closing:
+            raise self._closed()
+        try:
+            self._loop.call_soon_threadsafe(work)
+        except RuntimeError:
+            raise self._closed() from None
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether the current thread may use `call`. A finalizer can run on any thread, and at any time."""
+        return self._thread_id() != self._own_thread and not sys.is_finalizing()
+
+    def close(self, *, flush: bool = True) -> None:
+        """Close the session and end the thread. A forked process leaves both to its parent. Raises: SendError."""
+        if self._is_closing or os.getpid() != self._process:
+            return
+        self._is_closing = True
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._closing.set_result, flush)
+        if self.can_wait:
+            ended = self._ended = self._new_signal()
+            while not self._has_ended and not ended.wait(_POLL_S):
+                pass
+            if self._failure is not None:
+                raise self._failure
+
+    def _wait(self, signal: _Signal) -> None:
+        while not signal.wait(_POLL_S):
+            if self._has_ended:
+                raise self._failure or self._closed()
+
+    def _run(self, new_session: Callable[[], ClientSession], started: _Signal) -> None:
+        self._own_thread = self._thread_id()
+        try:
+            with relayed_logging(), asyncio.Runner(loop_factory=new_loop) as runner:
+                runner.run(self._serve(new_session, started))
+        except BaseException as error:
+            self._failure = error
+        finally:
+            self._has_ended = True
+            if self._ended is not None:
+                self._ended.set()
+
+    async def _serve(self, new_session: Callable[[], ClientSession], started: _Signal) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._closing: asyncio.Future[bool] = self._loop.create_future()
+        self.session = new_session()
+        started.set()
+        await self.session.close(flush=await self._closing)
+
+
+class Runners:
+    """One runner for each process, started with the first call. So a client can be created before a fork.
+
+    A forked process keeps its parent's runner without touching it, since both share its sockets.
+    """
+
+    def __init__(
+        self, new_session: Callable[[], ClientSession], closed: Callable[[], ClientClosed] = ClientClosed
+    ) -> None:
+        self._new_session = new_session
+        self._closed = closed
+        self._by_process: dict[int, SessionThread] = {}
+        self._locks: dict[int, threading.RLock] = {}
+        self._is_closed = False
+
+    def current(self) -> SessionThread:
+        """The runner of this process. Raises: ClientClosed."""
+        runner = self._by_process.get(os.getpid())
+        if runner is None and not self._is_closed:
+            with self._lock():
+                runner = self._by_process.get(os.getpid())
+                if runner is None and not self._is_closed:
+                    runner = self._by_process[os.getpid()] = SessionThread(self._new_session, self._closed)
+                    close_with_child(self)
+        if runner is None or self._is_closed:
+            raise self._closed()
+        return runner
+
+    def close(self, *, flush: bool = True) -> None:
+        """Close the runner of this process, and start no other. Raises: SendError."""
+        self._is_closed = True
+        if os.getpid() not in self._by_process:
+            with self._lock():  # another thread may be starting it
+                pass
+        if (runner := self._by_process.get(os.getpid())) is not None:
+            runner.close(flush=flush)
+
+    def _lock(self) -> threading.RLock:
+        """That of this process, since a forked one could inherit a lock that is held."""
+        return self._locks.setdefault(os.getpid(), threading.RLock())

@@ -1,0 +1,196 @@
+"""Everything that a client has open on one event loop: the one implementation under the public classes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
+from operator import call
+from typing import TYPE_CHECKING, Any
+
+from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
+from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
+from logmq.api.reading.group_feed import GroupFeed
+from logmq.api.record import Receipt, Record
+from logmq.api.sending.buffer import SendBuffer
+from logmq.api.sending.routing import Route
+from logmq.api.sending.sender import Sender
+from logmq.api.sending.transactions import TransactionRunner
+from logmq.api.tasks import Tasks, watch_for_ctrl_c
+from logmq.arguments import checked
+from logmq.client.address import Address
+from logmq.client.errors import ClientClosed, PartitionLost
+
+if TYPE_CHECKING:
+    from logmq.api.admin.topics import Admin
+    from logmq.api.jobs.workers import Workers
+
+
+class _Awaited(asyncio.Future[Receipt]):
+    """The `SendListener` of a single message."""
+
+    waiting_since_s = 0.0
+    is_withdrawn = False
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        if not self.done():
+            self.set_result(Receipt(partition, first_offset))
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        if not self.done():
+            self.set_exception(error)
+
+
+class ClientSession:
+    """Belongs to the event loop on which it was created. It connects when it first needs to."""
+
+    def __init__(
+        self,
+        seeds: Sequence[Address],
+        timeout_s: float,
+        now_ms: Callable[[], int],
+        connect: ConnectTimeout | None = None,
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._cluster = ClusterClient(seeds, timeout_s, connect)
+        self._now_ms = now_ms
+        self._new_session = partial(ClientSession, seeds, timeout_s, now_ms)
+        self._routes: dict[str, Route] = {}
+        self._opening = Tasks()
+        """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
+        new_sender = partial(Sender, self._cluster, self._routes, self._opening)
+        self._sender = new_sender()
+        self._awaited: set[_Awaited] = set()
+        """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
+        self._buffers: set[SendBuffer] = set()
+        self._feeds: set[RecordFeed] = set()
+        self.transactions = TransactionRunner(self._cluster, new_sender)
+        self.is_ctrl_c = watch_for_ctrl_c()
+
+    @cached_property
+    def admin(self) -> Admin:
+        """Administration and key lookup."""
+        from logmq.api.admin.topics import Admin  # noqa: PLC0415 - most programs only send and read
+
+        return Admin(self._cluster, self._routes, self._now_ms)
+
+    @cached_property
+    def workers(self) -> Workers:
+        """Everything for taking jobs."""
+        from logmq.api.jobs.workers import Workers  # noqa: PLC0415 - most programs only send and read
+
+        return Workers(self._cluster, self._new_session, self.is_ctrl_c)
+
+    async def send(self, topic: str, message: Outgoing) -> Receipt:
+        """Send one message; returns its place once it is durable."""
+        awaited = message.owner = _Awaited(loop=self._loop)
+        awaited.waiting_since_s = self._loop.time()
+        self._sender.submit(topic, [message])
+        self._awaited.add(awaited)
+        try:
+            return await awaited
+        except asyncio.CancelledError:
+            awaited.is_withdrawn = True
+            self._sender.drop_withdrawn()
+            raise
+        finally:
+            self._awaited.discard(awaited)
+
+    def buffer(self, codec: ValueCodec, call_soon: Callable[[Callable[[], None]], object] = call) -> SendBuffer:
+        """A new buffer. For any thread that passes the `call_soon` with which it reaches the loop."""
+        return SendBuffer(codec, self._sender, self._buffers, call_soon)
+
+    def feed(self, plan: ReadPlan, group: str | None = None, *, auto_commit: bool = True) -> RecordFeed:
+        """A new feed, which begins to look up its start."""
+        if group is None:
+            return RecordFeed(self._cluster, plan, self._opening, self._feeds)
+        return GroupFeed(self._cluster, plan, self._opening, self._feeds, group, auto_commit=auto_commit)
+
+    def source_of(self, record: Record[Any]) -> tuple[GroupFeed, PartitionCursor]:
+        """What delivered a message. For any thread. Raises: TypeError, ValueError, PartitionLost."""
+        cursor_id = checked(record, Record, "a consumed message")._cursor_id
+        if not cursor_id:
+            raise ValueError("only messages from subscribe(group=...) have an offset to commit")
+        for feed in list(self._feeds):
+            if isinstance(feed, GroupFeed) and (cursor := feed.cursor(cursor_id, record.partition)) is not None:
+                return feed, cursor
+        raise PartitionLost(record.topic, record.partition)
+
+    async def close(self, *, flush: bool) -> None:
+        """Leave groups and close all connections; with `flush`, after sending what is under way. Raises: SendError."""
+        try:
+            if flush:
+                flushed = await asyncio.gather(*[one.flush() for one in list(self._buffers)], return_exceptions=True)
+                await asyncio.gather(*self._awaited, return_exceptions=True)
+                await self.transactions.running.wait()
+                for error in filter(None, flushed):
+                    raise error
+        finally:
+            if "workers" in vars(self):
+                await self.workers.close(is_hurried=not flush)
+            await self.transactions.running.cancel()
+            await self._sender.close()
+            for feed in self._feeds:
+                if isinstance(feed, GroupFeed):
+                    feed.abandon_transactions()
+            await asyncio.gather(*[feed.close_soon() for feed in list(self._feeds)], return_exceptions=True)
+            await self._opening.cancel()
+            await self._cluster.close()
+
+
+class ClientSessions:
+    """One session for each event loop that uses a client. A session ends with its loop at the latest."""
+
+    def __init__(
+        self, new_session: Callable[[], ClientSession], closed: Callable[[], ClientClosed] = ClientClosed
+    ) -> None:
+        self._new_session = new_session
+        self._closed = closed
+        self._by_loop: dict[
+            asyncio.AbstractEventLoop, tuple[ClientSession, asyncio.Future[bool], asyncio.Task[None]]
+        ] = {}
+        self.is_closed = False
+
+    def current(self) -> ClientSession:
+        """The session of the running loop. Raises: ClientClosed."""
+        if self.is_closed:
+            raise self._closed()
+        loop = asyncio.get_running_loop()
+        if loop not in self._by_loop:
+            session, closing = self._new_session(), loop.create_future()
+            keeper = loop.create_task(self._keep(session, closing), name="logmq-client")
+            keeper.add_done_callback(lambda _: self._by_loop.pop(loop))
+            self._by_loop[loop] = session, closing, keeper
+        return self._by_loop[loop][0]
+
+    async def close(self, *, flush: bool) -> None:
+        """Close all sessions, and wait for that of the running loop. Raises: SendError."""
+        _, closing, keeper = self._by_loop.get(asyncio.get_running_loop(), (None, None, None))
+        if closing is not None:
+            _resolve(closing, flush)
+        self.close_soon()
+        if keeper is not None:
+            await keeper
+
+    def close_soon(self) -> None:
+        """Close all sessions in the background. For any thread."""
+        self.is_closed = True
+        for loop, (_, closing, _) in list(self._by_loop.items()):
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(_resolve, closing, True)
+
+    @staticmethod
+    async def _keep(session: ClientSession, closing: asyncio.Future[bool]) -> None:
+        try:
+            flush = await closing
+        except asyncio.CancelledError:  # `asyncio.run` is ending
+            await session.close(flush=not session.is_ctrl_c())
+            raise
+        await session.close(flush=flush)
+
+
+def _resolve(closing: asyncio.Future[bool], flush: bool) -> None:
+    if not closing.done():
+        closing.set_result(flush)

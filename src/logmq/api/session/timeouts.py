@@ -1,0 +1,31 @@
+"""The arguments `timeout` and `connect_timeout` of `Client` and `AsyncClient`, and their defaults."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from logmq.api.arguments.settings import TIMEOUT_S, check_timeout
+from logmq.api.kafka.cluster import ConnectTimeout
+from logmq.api.session.session import ClientSession
+from logmq.arguments import Duration, check_seconds
+from logmq.client.address import Address
+from logmq.clock import SYSTEM_CLOCK
+
+FIRST_CONTACT_S = 5.0
+"""A broker on this machine that starts together with the program listens by then. Otherwise nobody has started it."""
+_THIS_MACHINE = frozenset({"127.0.0.1", "::1", "localhost"})
+
+
+def session_factory(
+    seeds: Sequence[Address], timeout: Duration | None, connect_timeout: Duration | None
+) -> Callable[[], ClientSession]:
+    """A function that makes the sessions of a client with these arguments. Raises: TypeError, ValueError."""
+    timeout_s = TIMEOUT_S if timeout is None else check_timeout(timeout)
+    if connect_timeout is not None:
+        connect = ConnectTimeout(check_seconds(connect_timeout, "connect_timeout"))
+    elif timeout is None and all(seed.host in _THIS_MACHINE for seed in seeds):
+        connect = ConnectTimeout(FIRST_CONTACT_S, is_for_first_contact=True)
+    else:
+        connect = ConnectTimeout()
+    return partial(ClientSession, seeds, timeout_s, SYSTEM_CLOCK.now_ms, connect)

@@ -1,0 +1,298 @@
+"""What workers and tools send to queues and receive from them. Brokers and clients exchange these structs as
+MessagePack arrays, so new fields go at the end, with a default.
+
+Offsets are those of the text protocol and HTTP: in a plain topic, the position of a message's first byte.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from enum import IntEnum, StrEnum
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from logmq.errors import InvalidJobId, InvalidJobRequest
+from logmq.limits import (
+    DECOMPRESSED_SIZE_MAX,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOBS_TAKEN_MAX,
+    JOBS_TAKEN_SIZE,
+    QUEUE_COUNT_MAX,
+    UNANSWERED_TAKES_MAX,
+    WORKER_NAME_SIZE_MAX,
+)
+from logmq.records import batches
+from logmq.records.records import BatchRecord, decode, values
+
+_JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
+
+
+class JobId(NamedTuple):
+    """Identifies a job within its queue. Written `0-17` for offset 17 of partition 0."""
+
+    partition: int
+    offset: int
+
+    def __str__(self) -> str:
+        return f"{self.partition}-{self.offset}"
+
+    @classmethod
+    def parse(cls, text: str) -> JobId:
+        """The id in this text, which may also be a receipt. Raises: InvalidJobId."""
+        if (match := _JOB_ID.fullmatch(text)) is None:
+            raise InvalidJobId(text, "a job id, such as 0-17 for offset 17 of partition 0")
+        return cls(int(match[1]), int(match[2]))
+
+
+class JobReceipt(NamedTuple):
+    """Identifies one attempt at a job. Written as the job's id and the token of its lock: `0-17-5f3a9c01d2`."""
+
+    partition: int
+    offset: int
+    token: int
+
+    def __str__(self) -> str:
+        return f"{self.partition}-{self.offset}-{self.token:x}"
+
+    @classmethod
+    def parse(cls, text: str) -> JobReceipt:
+        """The receipt in this text. Raises: InvalidJobId."""
+        match = _JOB_ID.fullmatch(text)
+        if match is None or not (token := int(match[3] or "0", 16)):
+            raise InvalidJobId(text, "a receipt; use the one that came with the job, such as 0-17-5f3a9c01d2")
+        return cls(int(match[1]), int(match[2]), token)
+
+
+# -- workers -----------------------------------------------------------------------------------------------------------
+
+
+class TakeRequest(Struct, frozen=True, array_like=True):
+    """A worker's request for jobs."""
+
+    topics: dict[str, list[int] | None]
+    """The topics to take from, each with its partitions or None for all of them."""
+    worker: str
+    """Shown beside its running jobs. For a Kafka client, its member id."""
+    count_max: int = 1
+    wait_ms: int = 0
+    """How long to wait if no job is ready."""
+    lock_ms: int | None = None
+    """None for the group's `share.record.lock.duration.ms`."""
+    size_max: int = JOBS_TAKEN_SIZE
+    """About how many bytes of messages to return at most. The first job is returned whatever its size."""
+    is_kafka: bool = False
+    """Whether the worker is a Kafka share consumer. Its locks end when the broker restarts, as its session does."""
+    workers: list[str] = []
+    """If the request stands for several workers that take one job each: their names, in the order of the jobs."""
+    wants_values: bool = False
+    """Whether the caller uses only `Taken.values`, which saves encoding the messages of a plain topic."""
+    id: int = 0
+    """A random number, if the worker may have to name this request in `unanswered`."""
+    unanswered: list[int] = []
+    """The ids of earlier requests whose answers never reached the worker. Their jobs are returned first."""
+    user: str = ""
+    """The principal whose produce quota pays for the dead letters of these jobs; empty if it has no quota."""
+
+
+def check_worker(name: str) -> None:
+    """Check the name of a worker. Raises: InvalidJobRequest."""
+    if not 0 < len(name) <= WORKER_NAME_SIZE_MAX or not name.isprintable():
+        raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+
+
+def check_range(what: str, value: int, minimum: int, maximum: int) -> None:
+    """Check a number in a request. Raises: InvalidJobRequest."""
+    if not minimum <= value <= maximum:
+        raise InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
+
+
+def check_take(request: TakeRequest) -> TakeRequest:
+    """Return a request that is within the limits. Raises: InvalidJobRequest."""
+    check_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
+    check_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
+    check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
+    if request.lock_ms is not None:
+        check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    check_range("the number of unanswered requests", len(request.unanswered), 0, UNANSWERED_TAKES_MAX)
+    check_range("the number of topics", len(request.topics), 0, QUEUE_COUNT_MAX)
+    for worker in (request.worker, *request.workers):
+        check_worker(worker)
+    if not request.topics:
+        raise InvalidJobRequest("the request names no topic to take jobs from")
+    return request
+
+
+class Taken(Struct, frozen=True, array_like=True):
+    """Jobs of one partition, which a worker now holds under one lock."""
+
+    topic: str
+    partition: int
+    token: int
+    lock_ms: int
+    offsets: list[int]
+    """In ascending order."""
+    attempts: list[int]
+    """For each job, the number of this attempt; the first is 1."""
+    data: bytes
+    """Record batches that have exactly these records."""
+    is_plain: bool = False
+    """Whether the topic is plain, where Kafka clients know a message by the offset of its last byte."""
+    attempts_max: int = 0
+    """The group's limit on attempts."""
+    payloads: list[bytes] | None = None
+    """May take the place of `data` if the request wants only values."""
+
+    def records(self) -> list[BatchRecord]:
+        """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""
+        return records_of(self.data)
+
+    def values(self) -> Sequence[bytes | None]:
+        """Only the values of the messages, which is several times faster. Raises: as `records`."""
+        if self.payloads is not None:
+            return self.payloads
+        return [
+            value
+            for position, header in batches.headers(self.data)
+            for value in values(self.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+        ]
+
+
+def records_of(data: bytes) -> list[BatchRecord]:
+    """The records of some batches. Raises: MalformedRecord, CannotDecompress."""
+    return [
+        record
+        for position, header in batches.headers(data)
+        for record in decode(data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+    ]
+
+
+class Outcome(IntEnum):
+    """What a worker says about a job that it holds. The first four have Kafka's numbers."""
+
+    DONE = 1
+    RETRY = 2
+    """It failed. It is tried again after a delay, or becomes a dead letter if this was the last attempt."""
+    REJECT = 3
+    """It can never succeed, and becomes a dead letter at once."""
+    EXTEND = 4
+    """It is still running, so its lock starts again."""
+    RETURN = 5
+    """It was never started. It is ready again at once, and the attempt does not count."""
+
+
+class Ack(Struct, frozen=True, array_like=True):
+    """The outcome of some jobs of one partition. It is accepted or refused for all of them together."""
+
+    topic: str
+    partition: int
+    offsets: list[int]
+    outcome: Outcome
+    token: int = 0
+    """That of their lock. With 0, the jobs must be held by the worker that sends the acknowledgement."""
+    duration_ms: int | None = None
+    """For RETRY the delay, for EXTEND the new lock time. None for the group's back-off, or the previous lock time."""
+    reason: str = ""
+    """For RETRY and REJECT, what went wrong. The last reason goes into the dead letter."""
+
+
+# -- tools -------------------------------------------------------------------------------------------------------------
+
+
+class JobState(StrEnum):
+    """The states of an unfinished job."""
+
+    READY = "ready"
+    """It waits for a worker, or for an earlier job with the same key."""
+    DELAYED = "delayed"
+    """It waits for its due time or its next attempt."""
+    RUNNING = "running"
+    DEAD = "dead"
+
+
+NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)
+NOT_READY = (JobState.DELAYED, JobState.DEAD)
+
+
+class JobReport(Struct, frozen=True, array_like=True):
+    """One job, as it is listed."""
+
+    id: JobId
+    state: JobState
+    attempts: int
+    """How many attempts have started, including a running one."""
+    time_ms: int | None
+    """When it became ready, when it is due, when it started, or when it died; None if that is unknown."""
+    record: BatchRecord | None = None
+    """Its message; None if that cannot be read any more."""
+    error: str = ""
+    """Why its last attempt failed, if that is known."""
+    worker: str = ""
+    lock_expires_ms: int | None = None
+
+
+class QueueCounters(Struct, array_like=True):
+    """What has happened to the jobs of a queue since this broker loaded it."""
+
+    taken: int = 0
+    done: int = 0
+    retried: int = 0
+    """Failed attempts after which the job was scheduled again, including expired locks."""
+    expired: int = 0
+    dead: int = 0
+    cancelled: int = 0
+    duplicates: int = 0
+    lost: int = 0
+    """Jobs whose messages were deleted or damaged. A range that had not been read counts by its offsets."""
+    running_counts: list[int] = []
+    """Finished attempts by their duration, in the buckets of `JOB_BUCKETS_S` and one for everything above."""
+    running_s: float = 0.0
+    """The sum of those durations."""
+
+
+JOB_BUCKETS_S = (0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0, 21600.0)
+"""Jobs take anything from a few milliseconds to hours."""
+
+
+class PartitionProgress(Struct, frozen=True, array_like=True):
+    """How far a queue has come in one partition."""
+
+    partition: int
+    start_offset: int
+    """Everything before it is finished."""
+    unfinished: int
+    """Jobs that are ready, delayed or running."""
+
+
+class WorkerReport(Struct, frozen=True, array_like=True):
+    """A worker that holds jobs or waits for one."""
+
+    name: str
+    running: int
+    since_ms: int | None
+    """When it took the oldest of its running jobs."""
+
+
+class QueueReport(Struct, frozen=True, array_like=True):
+    """A queue at one moment."""
+
+    group: str
+    topic: str
+    ready: int
+    """Includes the messages that the queue has not read yet. For those it is an estimate, as some may be delayed."""
+    delayed: int
+    running: int
+    dead: int
+    oldest_ready_ms: int | None
+    """Since when the oldest ready job has been waiting."""
+    next_due_ms: int | None
+    dead_letter_topic: str | None
+    partitions: list[PartitionProgress]
+    workers: list[WorkerReport]
+    counters: QueueCounters
+    problems: list[str]
+    """What an operator should know: lost state or messages, or dead letters that cannot be stored."""
+    version: int = 0
+    """See `QueueState.version`."""

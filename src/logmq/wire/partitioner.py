@@ -1,0 +1,49 @@
+"""The partition of a key, as Kafka's clients compute it.
+
+Records with the same key stay in one partition, in order. Kafka's clients disagree on which one: the Java client,
+kafka-python and aiokafka hash keys with murmur2, librdkafka (confluent-kafka, kcat) with CRC32.
+
+Source: Kafka's BuiltInPartitioner and Utils.murmur2; librdkafka's rd_kafka_msg_partitioner_consistent.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Callable, Mapping
+from typing import Literal
+
+_SEED = 0x9747B28C
+_MULTIPLIER = 0x5BD1E995
+_MASK = 0xFFFFFFFF
+_NOT_NEGATIVE = 0x7FFFFFFF
+
+
+def partition_of(key: bytes, partition_count: int) -> int:
+    """The partition of a key by murmur2, as in Kafka's Java client."""
+    return (murmur2(key) & _NOT_NEGATIVE) % partition_count
+
+
+def crc32_partition_of(key: bytes, partition_count: int) -> int:
+    """The partition of a key by CRC32, as in librdkafka."""
+    return zlib.crc32(key) % partition_count
+
+
+KeyHash = Literal["murmur2", "crc32"]
+
+PARTITIONERS: Mapping[KeyHash, Callable[[bytes, int], int]] = {"murmur2": partition_of, "crc32": crc32_partition_of}
+
+
+def murmur2(data: bytes) -> int:
+    """The 32-bit MurmurHash2 of `data`, little-endian, with Kafka's seed; not negative."""
+    size = len(data)
+    mixed = _SEED ^ size
+    whole = size & ~3
+    for (word,) in struct.iter_unpack("<I", data[:whole]):
+        scrambled = word * _MULTIPLIER & _MASK
+        scrambled = (scrambled ^ scrambled >> 24) * _MULTIPLIER & _MASK
+        mixed = mixed * _MULTIPLIER & _MASK ^ scrambled
+    if whole < size:
+        mixed = (mixed ^ int.from_bytes(data[whole:], "little")) * _MULTIPLIER & _MASK
+    mixed = (mixed ^ mixed >> 13) * _MULTIPLIER & _MASK
+    return mixed ^ mixed >> 15

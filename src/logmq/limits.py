@@ -495,6 +495,9 @@ HTTP_COPIES_MAX = 4
 HTTP_SEARCH_SLICE_SIZE = 1 * MIB
 """Bytes of a log that a search scans before others have their turn, in some milliseconds."""
 
+HTTP_SEARCH_MATCHES_MAX = 10_000
+"""The most matches that one search can be asked for."""
+
 HTTP_SEARCH_TEXT_SIZE_MAX = 1000
 """Characters of a text to search for."""
 

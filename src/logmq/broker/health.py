@@ -5,21 +5,10 @@ During recovery the port accepts connections but nothing answers yet, so that a 
 
 from __future__ import annotations
 
-from enum import StrEnum
-
 from msgspec import Struct
 
 from logmq.storage.engine import LogStore
-
-
-class Status(StrEnum):
-    """What the broker is doing."""
-
-    READY = "ready"
-    DRAINING = "draining"
-    """The broker is stopping: it finishes requests in progress and accepts no new ones."""
-    FAILED = "failed"
-    """A sync failed: nothing is acknowledged any more, and the process is about to exit."""
+from logmq.wire.status import Status
 
 
 class Readiness(Struct, frozen=True):

@@ -10,7 +10,8 @@ from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.records import Place
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.new_records import NewRecord, contents_of
+from logmq.protocols.http.records.new_records import contents_of
+from logmq.wire.http.producing import NewRecord
 
 
 def store_large_record(server: Address, topic: str, record: object) -> Place:

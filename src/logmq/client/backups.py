@@ -9,7 +9,7 @@ import msgspec
 
 from logmq.client.errors import ConnectionLost
 from logmq.client.http_link import HttpLink, RequestRefused, problem_in
-from logmq.storage.statistics import BackupStatistics
+from logmq.wire.status import BackupStatistics
 
 
 async def backup_statistics(link: HttpLink) -> BackupStatistics:

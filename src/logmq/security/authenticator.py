@@ -17,9 +17,9 @@ from logmq.security.credentials import Credential, Mechanism
 from logmq.security.failures import Failures
 from logmq.security.hashing import Hashing, KnownPasswords
 from logmq.security.scram import ScramServer
-from logmq.security.session import Method
 from logmq.security.tokens import Token, Tokens
 from logmq.security.users import Users
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 

@@ -21,11 +21,12 @@ from logmq.security.hashing import Hashing
 from logmq.security.live_sessions import LiveSessions
 from logmq.security.quotas import Quotas
 from logmq.security.rule_store import RuleStore
-from logmq.security.session import Method, Session
+from logmq.security.session import Session
 from logmq.security.tokens import Tokens
 from logmq.security.users import Users
 from logmq.storage.engine import Meta
 from logmq.wire.addresses import plain_address
+from logmq.wire.login_method import Method
 from logmq.wire.principals import ANONYMOUS, Principal
 
 _log = logger(__name__)

@@ -3,21 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import StrEnum
 
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.security.quotas import RateLimits
+from logmq.wire.login_method import Method
 from logmq.wire.principals import ANONYMOUS, Principal
-
-
-class Method(StrEnum):
-    """How a client logged in."""
-
-    CERTIFICATE = "certificate"
-    PASSWORD = "password"
-    SCRAM = "scram"
-    TOKEN = "token"
-    COOKIE = "cookie"
 
 
 class Session:

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from logmq.metrics import ClusterMetrics
 from logmq.model import TopicPartition
+from logmq.wire.status import BackupStatistics, ClusterEvent
 
 
 class LogStatistics(Struct, frozen=True):
@@ -18,21 +19,6 @@ class LogStatistics(Struct, frozen=True):
     """Grows with each append and never otherwise; restarts when the log is opened."""
     has_transactions: bool = True
     """False if the log is known to have no markers or records of transactions. Earlier brokers do not tell."""
-
-
-class ClusterEvent(Struct, frozen=True):
-    """Something that happened to a broker of the cluster, as the one that reports it saw it."""
-
-    time_ms: int
-    event: str
-    """`joined`, `left`, `died`, or `took_over` lanes of a dead broker."""
-    incarnation: str
-    address: str | None
-    """None if that is not known any more."""
-    lane_count: int
-    """The lanes that it left behind, or took."""
-    of: str | None = None
-    """The dead broker whose lanes were taken."""
 
 
 class ClusterStatistics(Struct, frozen=True):
@@ -60,23 +46,6 @@ class ClusterStatistics(Struct, frozen=True):
     cache_misses: int = 0
     events: tuple[ClusterEvent, ...] = ()
     """The last ones, the oldest first."""
-
-
-class BackupStatistics(Struct, frozen=True):
-    """How the continuous backup of a single broker is doing."""
-
-    url: str
-    state: str
-    """`starting` until the first upload is complete, `ok`, `behind` if uploads are more than ten seconds late,
-    `failing`, or `refused` if it belongs to another broker."""
-    error: str | None
-    lag_s: float
-    """What was stored up to this many seconds ago is in the backup; 0 if nothing has changed since."""
-    point_ms: int | None
-    """The time of the newest point that can be restored; None if none is known."""
-    uploaded_bytes: int
-    requests: int
-    failed_requests: int
 
 
 class StoreStatistics(Struct, frozen=True):

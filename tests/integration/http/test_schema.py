@@ -27,9 +27,9 @@ ENDLESS = {("GET", "/topics/{topic}/stream")}
 """Streams have tests of their own; they do not end."""
 WAIT_MAX_MS = 10
 CALLS = [
-    pytest.param(each.method, each.path, id=f"{each.method} {each.path}")
+    pytest.param(each.call.method, each.call.path, id=f"{each.call.method} {each.call.path}")
     for each in API_ROUTES
-    if (each.method, each.path) not in ENDLESS
+    if (each.call.method, each.call.path) not in ENDLESS
 ]
 
 

@@ -29,7 +29,7 @@ from logmq.protocols.http.routes import API_ROUTES
 from logmq.protocols.ingest import ClientOrigin, open_topic
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.sasl import Sasl
-from logmq.security.session import Method
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 PASSWORD = "correct horse battery"

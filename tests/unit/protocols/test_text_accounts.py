@@ -10,8 +10,8 @@ from tests.unit.protocols.text_session import Session, connect
 
 from logmq.config import Config
 from logmq.limits import LOGIN_ATTEMPTS_MAX, LOGIN_TIME_MAX_S
-from logmq.security.session import Method
 from logmq.wire.acl import parse_rule
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 PASSWORD = b"correct horse"

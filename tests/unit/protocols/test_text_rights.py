@@ -15,7 +15,7 @@ from logmq.config import Config
 from logmq.protocols.text.commands import COMMANDS as TABLE
 from logmq.protocols.text.connection import TextConnection
 from logmq.security.rule_filter import EVERY_RULE
-from logmq.security.session import Method
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 RIGHTS = {command.name: command.rights for command in TABLE.values()}

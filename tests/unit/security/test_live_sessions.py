@@ -8,7 +8,8 @@ from logmq.limits import SESSION_CHECK_INTERVAL_S
 from logmq.security.access import ALL
 from logmq.security.live_sessions import LiveSessions
 from logmq.security.quotas import RateLimits
-from logmq.security.session import Method, Session
+from logmq.security.session import Session
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 

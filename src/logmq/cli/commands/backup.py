@@ -34,7 +34,7 @@ from logmq.storage.local.backup.catalog import list_objects
 from logmq.storage.local.backup.format import STATES, BackupError
 from logmq.storage.local.backup.ownership import check_generation, claim
 from logmq.storage.local.backup.stores import giving_up, open_to_write, prepare_to_write
-from logmq.storage.statistics import BackupStatistics
+from logmq.wire.status import BackupStatistics
 
 
 @click.group(cls=CommandGroup, invoke_without_command=True, no_args_is_help=True)

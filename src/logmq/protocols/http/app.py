@@ -59,7 +59,7 @@ def _serve_others(app: Starlette, context: HttpContext, service: PeerService) ->
     """Answer requests forwarded by other brokers, which have made the checks. Only durable streams are forwarded."""
     from logmq.protocols.http.forwarding.forwarded import Forwarded  # noqa: PLC0415 - a lone broker does not load it
 
-    streams = [route for route in API_ROUTES if route.path == DURABLE_STREAM]
+    streams = [route for route in API_ROUTES if route.call.path == DURABLE_STREAM]
     others = _starlette(_by_path(streams, lambda route: route.endpoint))
     others.state = app.state
 
@@ -85,8 +85,8 @@ def _by_path(routes: Iterable[ApiRoute], endpoint_of: Callable[[ApiRoute], Endpo
     """One route for each path, so that a 405 response can list all supported methods."""
     by_path: dict[str, dict[str, Endpoint]] = {}
     for route in routes:
-        for path in filter(None, (route.path, route.alias)):
-            by_path.setdefault(path, {})[route.method] = endpoint_of(route)
+        for path in filter(None, (route.call.path, route.alias)):
+            by_path.setdefault(path, {})[route.call.method] = endpoint_of(route)
     return [
         Route(route_path(path), _by_method(endpoints), methods=list(endpoints)) for path, endpoints in by_path.items()
     ]

@@ -16,31 +16,9 @@ from starlette.exceptions import HTTPException
 from starlette.responses import Response
 
 from logmq import errors
+from logmq.wire.http.problems import Problem, RefusedReceipt
 
 MEDIA_TYPE = "application/problem+json"
-
-
-class RefusedReceipt(msgspec.Struct, frozen=True):
-    """A job whose acknowledgement had no effect."""
-
-    receipt: str
-    code: str
-    detail: str
-
-
-class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A problem document."""
-
-    type: str
-    title: str
-    status: int
-    code: str
-    detail: str
-    field: str | None = None
-    stored: int | None = None
-    """How many records of the request were stored before the error."""
-    refused: list[RefusedReceipt] | None = None
-    """The receipts that were refused; the others of the request took effect."""
 
 
 class RequestProblem(errors.RequestError):

@@ -15,7 +15,8 @@ from logmq.protocols.kafka.api import API_VERSIONS, SASL_AUTHENTICATE, SASL_HAND
 from logmq.protocols.kafka.errors import ApiError
 from logmq.security.authenticator import Authenticator, ScramConversation
 from logmq.security.credentials import Mechanism
-from logmq.security.session import Method, Session
+from logmq.security.session import Session
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 PLAIN = "PLAIN"

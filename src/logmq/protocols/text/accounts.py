@@ -26,7 +26,7 @@ from logmq.protocols.text.requests import (
     Quit,
     SetPassword,
 )
-from logmq.security.session import Method
+from logmq.wire.login_method import Method
 
 BEFORE_LOGIN = frozenset({Authenticate, Blank, Help, Invalid, Ping, Quit})
 """The requests that are answered before the client has logged in, on a broker that requires it."""

@@ -8,7 +8,7 @@ from collections import Counter, deque
 from logmq.limits import CLUSTER_EVENTS_MAX
 from logmq.log_relay import logger
 from logmq.storage.cluster.view import ClusterView
-from logmq.storage.statistics import ClusterEvent
+from logmq.wire.status import ClusterEvent
 
 _log = logger(__name__)
 

@@ -50,9 +50,10 @@ from logmq.storage.local.names import index_name, log_name, parse_segment, store
 from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
-from logmq.storage.statistics import BackupStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
+from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters, set_outcome
 from logmq.threads import ThreadPool
+from logmq.wire.status import BackupStatistics
 
 if TYPE_CHECKING:
     from logmq.storage.local.backup.source import Source

@@ -35,8 +35,8 @@ async def log_in(http: HttpStage, password: str = PASSWORD, **given: Any) -> htt
 async def test_nobody_gets_in_unknown(http: HttpStage) -> None:
     """Each call is answered 401 with the ways to say who one is, but for those that are everybody's."""
     for route in API_ROUTES:
-        name = f"{route.method} {route.path}"
-        answer = await http.client.request(route.method, route.path.replace("{", "").replace("}", ""))
+        name = f"{route.call.method} {route.call.path}"
+        answer = await http.client.request(route.call.method, route.call.path.replace("{", "").replace("}", ""))
         if name in OPEN:
             assert answer.status_code in {200, 204, 400}, name
             continue

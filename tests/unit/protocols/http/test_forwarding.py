@@ -27,8 +27,8 @@ from logmq.protocols.http.calls.auditing import audit_creation
 from logmq.protocols.http.forwarding import FORWARDED, forwarded
 from logmq.protocols.http.forwarding.forward import forward
 from logmq.protocols.http.forwarding.forwarded import Forwarded
-from logmq.security.session import Method
 from logmq.storage.engine import Node
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 THERE = Node(2, "there", 2)

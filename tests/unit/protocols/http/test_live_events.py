@@ -12,8 +12,9 @@ from websockets.streams import StreamReader
 
 from logmq.protocols.http.live.events import SERVER_SENT_EVENTS, SOCKET_MESSAGES, problem_message
 from logmq.protocols.http.problems import InvalidInput, problem_of
-from logmq.protocols.http.records.stored_records import RecordAnswer, answer_of
+from logmq.protocols.http.records.stored_records import answer_of
 from logmq.records.records import BatchRecord
+from logmq.wire.http.records import RecordAnswer
 
 NASTY = 'a\nid: 7\n\ndata: x\r\n\u2028"\\\x00'
 

@@ -19,7 +19,7 @@ from logmq.protocols.http.description.openapi import openapi_of
 from logmq.protocols.http.routes import API_ROUTES
 
 DOCUMENT = openapi_of(API_ROUTES)
-CALLS = [pytest.param(each, id=f"{each.method} {each.path}") for each in API_ROUTES]
+CALLS = [pytest.param(each, id=f"{each.call.method} {each.call.path}") for each in API_ROUTES]
 
 
 def nodes(node: Any) -> Iterator[Any]:
@@ -33,15 +33,17 @@ def nodes(node: Any) -> Iterator[Any]:
 @pytest.mark.parametrize("route", CALLS)
 def test_each_call_is_described(route: ApiRoute) -> None:
     """With its parameters, its body, its answers and, for anything else, problem documents."""
-    call = DOCUMENT["paths"][route.path][route.method.lower()]
+    call = DOCUMENT["paths"][route.call.path][route.call.method.lower()]
     assert call["summary"] == route.summary
     assert call["description"].endswith(".")
     assert "as `" not in call["description"]
     in_path = [each["name"] for each in call["parameters"] if each["in"] == "path"]
-    assert in_path == re.findall(r"\{(\w+)\}", route.path)
+    assert in_path == re.findall(r"\{(\w+)\}", route.call.path)
     in_query = {each["name"] for each in call["parameters"] if each["in"] == "query"}
-    assert in_query == {field.encode_name for field in (msgspec.structs.fields(route.query) if route.query else ())}
-    if route.body is not None:
+    assert in_query == {
+        field.encode_name for field in (msgspec.structs.fields(route.call.query) if route.call.query else ())
+    }
+    if route.call.body is not None:
         assert tuple(call["requestBody"]["content"]) == route.body_types
     answer = call["responses"][str(route.status)]
     assert tuple(answer.get("content", ())) == (() if route.status == 204 else route.answer_types)
@@ -67,22 +69,22 @@ def test_all_whole_numbers_are_wide() -> None:
 @pytest.mark.parametrize("route", CALLS)
 def test_examples_are_of_the_types_that_they_stand_for(route: ApiRoute) -> None:
     """What is sent is what the call takes; what is answered is what it gives, no field more or less."""
-    example = EXAMPLES.get((route.method, route.path))
+    example = EXAMPLES.get((route.call.method, route.call.path))
     if example is None:
         return
-    if route.body is not None:
-        msgspec.json.decode(json.dumps(example.body), type=route.body)
-    if route.query is not None and example.query:
+    if route.call.body is not None:
+        msgspec.json.decode(json.dumps(example.body), type=route.call.body)
+    if route.call.query is not None and example.query:
         given = dict(each.split("=") for each in example.query.split("&"))
-        msgspec.convert(given, route.query, strict=False)
-    if route.answer is not None:
-        answer = msgspec.json.decode(json.dumps(example.answer), type=route.answer)
+        msgspec.convert(given, route.call.query, strict=False)
+    if route.call.answer is not None:
+        answer = msgspec.json.decode(json.dumps(example.answer), type=route.call.answer)
         assert json.loads(msgspec.json.encode(answer)) == example.answer
 
 
 def test_all_examples_are_of_calls() -> None:
     """None stays behind when its call is gone."""
-    assert set(EXAMPLES) <= {(each.method, each.path) for each in API_ROUTES}
+    assert set(EXAMPLES) <= {(each.call.method, each.call.path) for each in API_ROUTES}
 
 
 class Page(HTMLParser):

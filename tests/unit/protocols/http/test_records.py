@@ -14,12 +14,15 @@ from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.records import records_in
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicPartition
-from logmq.protocols.http.problems import Problem, problem_of
-from logmq.protocols.http.records.new_records import NewRecord, contents_of
+from logmq.protocols.http.problems import problem_of
+from logmq.protocols.http.records.new_records import contents_of
 from logmq.protocols.http.records.offsets import resolve_offset
-from logmq.protocols.http.records.producing import Placed, produce_contents
-from logmq.protocols.http.records.stored_records import RecordAnswer, answer_of
+from logmq.protocols.http.records.producing import produce_contents
+from logmq.protocols.http.records.stored_records import answer_of
 from logmq.storage.engine import Role
+from logmq.wire.http.problems import Problem
+from logmq.wire.http.producing import NewRecord, Placed
+from logmq.wire.http.records import RecordAnswer
 
 
 async def produce(http: HttpStage, topic: str, *records: Any) -> list[Placed]:

@@ -24,12 +24,12 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 from logmq.records.records import BatchRecord, encode
 from logmq.security.security import Security
-from logmq.security.session import Method
 from logmq.storage.engine import Append, ProducerBatch, specs_of
 from logmq.storage.local.files import Directory
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.store import LocalStore
 from logmq.wire.acl import parse_rule
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 KEYS = {api.name: api.key for api in APIS.values()}

@@ -29,8 +29,9 @@ from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_problem
 from logmq.security.access import ALL, CLUSTER_NAME, Access, ResourceType
 from logmq.security.authenticator import Authenticator
 from logmq.security.security import Security
-from logmq.security.session import Method, Session
+from logmq.security.session import Session
 from logmq.wire.acl import OPERATIONS, word_of
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 PEER = "logmq.peer"

@@ -13,10 +13,11 @@ from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import UnsupportedMediaType
-from logmq.protocols.http.requests.bodies import JSON, Query, media_type_of, query_of
+from logmq.protocols.http.requests.bodies import JSON, media_type_of, query_of
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.rights import Rights
 from logmq.wire.acl import CLUSTER_NAME, ResourceType
+from logmq.wire.http.call import Query
 
 _TAKEN_FOR_JSON = frozenset({"", JSON, "application/x-www-form-urlencoded"})
 """`curl -d` declares its body a form. A form sent by another site's page cannot contain JSON, unless it is declared as
@@ -30,13 +31,13 @@ _PARTS = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
 
 def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     """Wrap `endpoint` in checks of the client's permissions, the parameters and the media types."""
-    takes_body = route.method in {"POST", "PUT", "PATCH"}
-    takes_json = route.body is not None and route.body_types == (JSON,)
-    offered = () if route.status == _NO_CONTENT or route.path in _PROBES else route.answer_types
+    takes_body = route.call.method in {"POST", "PUT", "PATCH"}
+    takes_json = route.call.body is not None and route.body_types == (JSON,)
+    offered = () if route.status == _NO_CONTENT or route.call.path in _PROBES else route.answer_types
 
     async def admitting(request: Request) -> Response:
         _check_rights(request, route.rights)
-        if route.query is None and request.scope["query_string"]:
+        if route.call.query is None and request.scope["query_string"]:
             query_of(request, Query)
         if takes_body:
             _check_encoding(request)

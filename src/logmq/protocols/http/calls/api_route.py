@@ -9,24 +9,21 @@ from typing import Any, Literal, TypeAlias
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.protocols.http.requests.bodies import Query
 from logmq.protocols.rights import Rights
+from logmq.wire.http.call import Call
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
 
 @dataclass(frozen=True, slots=True)
 class ApiRoute:
-    """One call. `body` and `answer` are types for msgspec; None if there is none, or if it is not JSON."""
+    """A call with its handler, and what the broker checks and documents about it."""
 
-    method: str
-    path: str
-    """With `{names}` for its variable parts."""
+    call: Call[Any]
     endpoint: Endpoint
     summary: str
     subject: str
     """Its section in the documentation."""
-    query: type[Query] | None = None
     rights: Rights = field(kw_only=True)
     """The required ones are checked before the handler sees the request, so that no response reveals what exists. The
     handler checks those on resources that the body names, and checks again during long requests."""
@@ -34,9 +31,7 @@ class ApiRoute:
     """Its name in the audit log, if it changes something for others."""
     audited_by_handler: bool = False
     """Whether the handler audits it, because it may change nothing, or many things."""
-    body: Any = None
     body_types: tuple[str, ...] = ("application/json",)
-    answer: Any = None
     answer_types: tuple[str, ...] = ("application/json",)
     status: int = 200
     statuses: tuple[int, ...] = ()
@@ -51,4 +46,4 @@ class ApiRoute:
     @property
     def name(self) -> str:
         """Method and path: its name in the metrics."""
-        return f"{self.method} {self.path}"
+        return f"{self.call.method} {self.call.path}"

@@ -10,7 +10,8 @@ from logmq.errors import LogMQError
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.calls.auditing import audit_done, audit_refused, note_principal
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.problems import UNEXPECTED, Problem, problem_of
+from logmq.protocols.http.problems import UNEXPECTED, problem_of
+from logmq.wire.http.problems import Problem
 
 
 def counted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:

@@ -12,10 +12,11 @@ from logmq.protocols.http.access.sessions import OPEN_PATHS
 from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.description.examples import EXAMPLES, PARTS_OF_PATHS
 from logmq.protocols.http.description.schemas import JsonSchemas
-from logmq.protocols.http.problems import MEDIA_TYPE, Problem
+from logmq.protocols.http.problems import MEDIA_TYPE
 from logmq.protocols.http.requests.bodies import JSON
 from logmq.protocols.http.rest_proxy.errors import ErrorAnswer
 from logmq.version import __version__
+from logmq.wire.http.problems import Problem
 
 Node: TypeAlias = dict[str, Any]
 
@@ -52,13 +53,16 @@ _SECURITY: Node = {
 def openapi_of(routes: Iterable[ApiRoute]) -> Node:
     """The document, ready to be encoded as JSON."""
     calls = sorted(routes, key=lambda each: list(_SUBJECTS).index(each.subject))
-    kinds = [kind for each in calls for kind in (each.query, each.body, each.answer)]
+    kinds = [kind for each in calls for kind in (each.call.query, each.call.body, each.call.answer)]
     schemas = JsonSchemas(_distinct([Problem, *kinds, ErrorAnswer]))
-    queries = {kind: schemas.forget(kind) for kind in _distinct(each.query for each in calls)}
+    queries = {kind: schemas.forget(kind) for kind in _distinct(each.call.query for each in calls)}
     paths: dict[str, Node] = {}
     for each in calls:
-        parameters = [*_path_parameters(each), *([] if each.query is None else _query_parameters(queries[each.query]))]
-        paths.setdefault(each.path, {})[each.method.lower()] = _call(each, parameters, schemas)
+        parameters = [
+            *_path_parameters(each),
+            *([] if each.call.query is None else _query_parameters(queries[each.call.query])),
+        ]
+        paths.setdefault(each.call.path, {})[each.call.method.lower()] = _call(each, parameters, schemas)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -89,7 +93,7 @@ def _distinct(kinds: Iterable[Any]) -> list[Any]:
 
 def operation_id(route: ApiRoute) -> str:
     """The name of a call, used by client generators."""
-    words = [route.method.lower(), *re.findall(r"[a-z0-9_]+", route.path)]
+    words = [route.call.method.lower(), *re.findall(r"[a-z0-9_]+", route.call.path)]
     return "_".join(words)
 
 
@@ -100,14 +104,16 @@ def _call(route: ApiRoute, parameters: Sequence[Node], schemas: JsonSchemas) -> 
         "summary": route.summary,
         "description": _description(route),
         "parameters": parameters,
-        "responses": _answers(route, schemas, has_inputs=bool(parameters) or route.body is not None),
+        "responses": _answers(route, schemas, has_inputs=bool(parameters) or route.call.body is not None),
     }
-    example = EXAMPLES.get((route.method, route.path))
+    example = EXAMPLES.get((route.call.method, route.call.path))
     if example is not None and example.query:
         call["x-example-query"] = example.query
-    if route.path in OPEN_PATHS:
+    if route.call.path in OPEN_PATHS:
         call["security"] = [{}]
-    if route.body is not None or (route.method in {"POST", "PUT"} and route.body_types and route.subject != "Access"):
+    if route.call.body is not None or (
+        route.call.method in {"POST", "PUT"} and route.body_types and route.subject != "Access"
+    ):
         call["requestBody"] = _body(route, schemas)
     return call
 
@@ -119,7 +125,7 @@ def _description(route: ApiRoute) -> str:
 
 def _path_parameters(route: ApiRoute) -> list[Node]:
     found = []
-    for name in re.findall(r"\{(\w+)\}", route.path):
+    for name in re.findall(r"\{(\w+)\}", route.call.path):
         part = PARTS_OF_PATHS[name]
         schema: Node = {"type": "string", "minLength": 1}
         if part.pattern is not None:
@@ -144,14 +150,14 @@ def _query_parameters(query: Node) -> list[Node]:
 
 
 def _body(route: ApiRoute, schemas: JsonSchemas) -> Node:
-    example = EXAMPLES.get((route.method, route.path))
+    example = EXAMPLES.get((route.call.method, route.call.path))
     content: dict[str, Node] = {}
     for media_type in route.body_types:
-        node = _content(media_type, route.body, schemas)
+        node = _content(media_type, route.call.body, schemas)
         if example is not None and example.body is not None and media_type == example.body_type:
             node["example"] = example.body
         content[media_type] = node
-    return {"required": route.body is not None, "content": content}
+    return {"required": route.call.body is not None, "content": content}
 
 
 def _answers(route: ApiRoute, schemas: JsonSchemas, *, has_inputs: bool) -> Node:
@@ -169,11 +175,11 @@ def _answer(route: ApiRoute, status: int, schemas: JsonSchemas) -> Node:
     answer: Node = {"description": HTTPStatus(status).phrase}
     if status in _NO_CONTENT:
         return answer
-    answer["content"] = {each: _content(each, route.answer, schemas) for each in route.answer_types}
-    if route.subject == _REST_PROXY and route.body is not None:  # they include errors of single records
+    answer["content"] = {each: _content(each, route.call.answer, schemas) for each in route.answer_types}
+    if route.subject == _REST_PROXY and route.call.body is not None:  # they include errors of single records
         for node in answer["content"].values():
             node["schema"] = {"anyOf": [node["schema"], schemas.of(ErrorAnswer)]}
-    example = EXAMPLES.get((route.method, route.path))
+    example = EXAMPLES.get((route.call.method, route.call.path))
     if status == route.status and example is not None and example.answer is not None:
         answer["content"][route.answer_types[0]]["example"] = example.answer
     return answer

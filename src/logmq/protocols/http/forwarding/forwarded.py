@@ -31,7 +31,8 @@ from logmq.protocols.http.forwarding.calls import (
 )
 from logmq.security.quotas import RateLimits
 from logmq.security.security import Security
-from logmq.security.session import Method, Session
+from logmq.security.session import Session
+from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
 
 _log = logger(__name__)

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
-
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import InvalidRule
-from logmq.limits import HTTP_ITEMS_MAX, HTTP_RULES_MAX
+from logmq.limits import HTTP_ITEMS_MAX
 from logmq.protocols.http.calls.auditing import audit_rules
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
-from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.security.rule_filter import NameMatch, RuleFilter
 from logmq.turns import in_turns
 from logmq.wire.acl import (
-    WILDCARD,
     Pattern,
     Permission,
     Rule,
@@ -28,55 +24,8 @@ from logmq.wire.acl import (
     parse_type,
     word_of,
 )
+from logmq.wire.http.access import NewRules, ResourceTypeName, RuleFields, RulesAnswer, RulesQuery
 from logmq.wire.principals import Principal
-
-_Operation = Annotated[str, Meta(description="read, write, create, describe, ... or all")]
-_Type = Literal["topic", "group", "cluster", "transactional_id"]
-
-
-class RuleFields(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule: whether a principal may do something, from some host, to resources with this name or prefix."""
-
-    permission: Literal["allow", "deny"]
-    principal: Annotated[str, Meta(description="User:alice, or User:* for everybody")]
-    operation: _Operation
-    resource_type: _Type
-    resource_name: Annotated[str, Meta(description="* for all of the type; kafka-cluster for the cluster")]
-    pattern_type: Literal["literal", "prefixed"] = "literal"
-    host: Annotated[str, Meta(description="an address, or * for all")] = WILDCARD
-
-
-class NewRules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Rules to add."""
-
-    rules: Annotated[list[RuleFields], Meta(min_length=1, max_length=HTTP_RULES_MAX)]
-
-
-class RulesAnswer(msgspec.Struct, frozen=True):
-    """Rules; `enforced` says whether authentication is on, without which they have no effect."""
-
-    enforced: bool
-    rules: list[RuleFields]
-
-
-class RulesQuery(Query, frozen=True):
-    """Selects rules that match all given parameters."""
-
-    permission: Annotated[Literal["allow", "deny"], Meta(description="only allow rules, or only deny rules")] | None = (
-        None
-    )
-    principal: Annotated[str, Meta(description="only rules for this principal")] | None = None
-    operation: _Operation | None = None
-    resource_type: Annotated[_Type, Meta(description="only rules for this type of resource")] | None = None
-    resource_name: Annotated[str, Meta(description="the name as it is written in the rule")] | None = None
-    pattern_type: (
-        Annotated[
-            Literal["literal", "prefixed", "match"],
-            Meta(description="match: all that apply to a resource of this name, also by prefix or wildcard"),
-        ]
-        | None
-    ) = None
-    host: Annotated[str, Meta(description="the host as it is written in the rule")] | None = None
 
 
 async def list_rules(request: Request) -> Response:
@@ -154,7 +103,7 @@ def _fields_of(rule: Rule) -> RuleFields:
     )
 
 
-_TYPES: dict[str, _Type] = {
+_TYPES: dict[str, ResourceTypeName] = {
     "topic": "topic",
     "group": "group",
     "cluster": "cluster",

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
-from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
@@ -25,21 +24,14 @@ from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.connection.output import WAIT_LONGER
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import NotFound, problem_of
-from logmq.protocols.http.requests.bodies import Query, answer_json, query_of
+from logmq.protocols.http.requests.bodies import answer_json, query_of
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
+from logmq.wire.http.broker import CopyQuery
 
 OBJECTS = "application/octet-stream"
 _UPLOAD_MAX_S = 3600.0
 """The client reads nothing while it uploads an object, which takes minutes on a slow link."""
-
-
-class CopyQuery(Query, frozen=True):
-    """How to name the objects."""
-
-    generation: Annotated[
-        int, msgspec.Meta(ge=1, lt=1 << 20, description="the generation that the client has claimed in its store")
-    ] = 1
 
 
 async def describe_backup(request: Request) -> Response:

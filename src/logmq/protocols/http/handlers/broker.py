@@ -5,12 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any
 
-import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.health import Status
 from logmq.config import SETTINGS, Config, Setting, show_address
 from logmq.metrics import Histogram
 from logmq.protocols.http.access.sessions import access_of
@@ -18,125 +16,23 @@ from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.metrics.scrape import scrape
 from logmq.protocols.http.requests.bodies import answer_json
 from logmq.security.access import NOTHING, Operation, ResourceType
-from logmq.storage.statistics import BackupStatistics
 from logmq.version import __version__
+from logmq.wire.http.broker import (
+    BrokerAnswer,
+    Disk,
+    Durations,
+    InCluster,
+    Recovery,
+    SettingLine,
+    SettingsAnswer,
+    StatisticsAnswer,
+    StatusAnswer,
+    Tls,
+)
+from logmq.wire.status import Status
 
 _LOGIN = re.compile("//.*@")
 """User and password in an address, as that of a cluster's etcd may have."""
-
-
-class Disk(msgspec.Struct, frozen=True):
-    """The data directory's file system, and the size of the logs. In a cluster there is none, and sizes are -1."""
-
-    free_bytes: int
-    total_bytes: int
-    log_size_bytes: int
-
-
-class Recovery(msgspec.Struct, frozen=True):
-    """What the last start found in the data directory. `clean` means that there was nothing to do."""
-
-    clean: bool
-    seconds: float
-    replayed_commits: int
-    undone_commits: int
-    missing_commits: int
-    cut_bytes: int
-    damaged_ranges: int
-    repaired_indexes: int
-
-
-class Tls(msgspec.Struct, frozen=True):
-    """Whether TLS is optional for clients (`on`) or required (`require`), and when the certificate expires."""
-
-    mode: str
-    certificate_expires_ms: int | None
-
-
-class InCluster(msgspec.Struct, frozen=True):
-    """What this broker of a cluster leads; see `GET /cluster` for the others."""
-
-    lanes_led: int
-
-
-class BrokerAnswer(msgspec.Struct, frozen=True):
-    """The broker, with counts of the topics that the client may know about; `cluster` is null on local files.
-
-    `connections` are the open ones by protocol, with their `total` and the `max`.
-    """
-
-    version: str
-    cluster_id: str
-    started_ms: int
-    data_dir: str
-    sync: str
-    address: str
-    ready: bool
-    status: Status
-    topic_count: int
-    partition_count: int
-    connections: dict[str, int]
-    tls: Tls
-    disk: Disk
-    recovery: Recovery
-    cluster: InCluster | None
-    backup: BackupStatistics | None
-
-
-class SettingLine(msgspec.Struct, frozen=True):
-    """A setting, with its value and its default as users write them."""
-
-    name: str
-    value: str
-    default: str
-    flag: str
-    variable: str
-    meaning: str
-
-
-class SettingsAnswer(msgspec.Struct, frozen=True):
-    """All settings of the broker."""
-
-    settings: list[SettingLine]
-
-
-class Durations(msgspec.Struct, frozen=True):
-    """A histogram: each bucket is an upper bound in seconds, and how many took at most that long.
-
-    `count` also includes those that took longer than the last bound.
-    """
-
-    count: int
-    sum: float
-    buckets: list[tuple[float, int]]
-
-
-class StatisticsAnswer(msgspec.Struct, frozen=True):
-    """Counters since the start. Two responses give rates by their difference."""
-
-    time_ms: int
-    appends: int
-    appended_records: int
-    appended_bytes: int
-    reads: int
-    read_bytes: int
-    commits: int
-    commit_seconds: Durations
-    sync_seconds: Durations
-    waiting_bytes: int
-    connections: dict[str, int]
-    requests: dict[str, int]
-    """By protocol."""
-    errors: int
-    log_size_bytes: int
-    disk_free_bytes: int
-
-
-class StatusAnswer(msgspec.Struct, frozen=True):
-    """The broker's status and the reason for it."""
-
-    status: str
-    reason: str
 
 
 async def describe_broker(request: Request) -> Response:

@@ -2,81 +2,23 @@
 
 from __future__ import annotations
 
-import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.handlers.broker import Durations, durations
+from logmq.protocols.http.handlers.broker import durations
 from logmq.protocols.http.problems import NotFound
 from logmq.protocols.http.requests.bodies import answer_json
 from logmq.storage.overview import BrokerOverview, LaneOverview
-from logmq.storage.statistics import ClusterEvent, ClusterStatistics, StoreStatistics
-
-
-class ClusterBroker(msgspec.Struct, frozen=True):
-    """A live broker. `incarnation` identifies one start of its process; Kafka clients know it by `node_id`."""
-
-    incarnation: str
-    address: str
-    version: str
-    node_id: int | None
-    lane_count: int
-
-
-class ClusterLane(msgspec.Struct, frozen=True):
-    """A lane. `leader` is the incarnation that may commit; `address` is null while that is dead."""
-
-    lane: int
-    leader: str
-    address: str | None
-    term: int
-    commits: int
-
-
-class Backlog(msgspec.Struct, frozen=True):
-    """What this broker has not committed yet."""
-
-    append_calls: int
-    bytes: int
-    objects: int
-
-
-class ClusterObjects(msgspec.Struct, frozen=True):
-    """This broker's objects: those needed at its last checkpoint, and how many it has deleted since its start."""
-
-    count: int
-    collected: int
-    put_bytes: int
-    put_retries: int
-
-
-class ClusterCheckpoint(msgspec.Struct, frozen=True):
-    """This broker's last checkpoint; `age_seconds` is 0 if nothing was committed since."""
-
-    age_seconds: float
-    size_bytes: int
-    commits_since: int
-
-
-class ClusterAnswer(msgspec.Struct, frozen=True):
-    """`brokers` and `lanes` describe the whole cluster, all other fields the broker that answers.
-
-    `events` are the last deaths, takeovers and the like that it saw, the oldest first.
-    """
-
-    cluster_id: str
-    brokers: list[ClusterBroker]
-    lanes: list[ClusterLane]
-    lanes_led: int
-    commit_seconds: Durations
-    put_seconds: Durations
-    transaction_seconds: Durations
-    transaction_retries: int
-    backlog: Backlog
-    objects: ClusterObjects
-    checkpoint: ClusterCheckpoint
-    events: list[ClusterEvent]
+from logmq.storage.statistics import ClusterStatistics, StoreStatistics
+from logmq.wire.http.broker import (
+    Backlog,
+    ClusterAnswer,
+    ClusterBroker,
+    ClusterCheckpoint,
+    ClusterLane,
+    ClusterObjects,
+)
 
 
 async def describe_cluster(request: Request) -> Response:

@@ -105,7 +105,7 @@ def _answer(request: Request, file: _File, headers: Mapping[str, str]) -> Respon
 
 
 def _list_of(request: Request, routes: Iterable[ApiRoute]) -> str:
-    lines = [f"{each.method:<6} {each.path:<36} {each.summary}" for each in routes]
+    lines = [f"{each.call.method:<6} {each.call.path:<36} {each.summary}" for each in routes]
     base = str(request.base_url).rstrip("/")
     return "\n".join(
         [

@@ -13,7 +13,6 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
-import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -23,16 +22,10 @@ from logmq.protocols.http.problems import problem_of
 from logmq.protocols.http.requests.bodies import EVENTS, JSON, answer_events, answer_json, event_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
+from logmq.wire.http.topics import ConversionProgress
 
 _PROGRESS_INTERVAL_S = 0.2
 _STOPPING = "the broker is stopping; the conversion continues after its restart"
-
-
-class ConversionProgress(msgspec.Struct, frozen=True):
-    """The progress of a conversion: `done` of `total` offsets."""
-
-    done: int
-    total: int
 
 
 async def convert_topic(request: Request) -> Response:

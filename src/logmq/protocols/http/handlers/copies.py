@@ -11,10 +11,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -34,33 +32,11 @@ from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
+from logmq.wire.http.topics import CopyProgress, NewCopy, Position
 from logmq.wire.partitioner import PARTITIONERS
 
 _PROGRESS_INTERVAL_S = 0.2
 _RETRY_AFTER_MS = 1000
-
-Position = Annotated[int, Meta(ge=0, le=2**63 - 1)] | str
-
-
-class NewCopy(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"start": "from"}):
-    """What to copy, and where to. A new topic inherits whatever is omitted from the source; null resets a setting."""
-
-    to: str
-    start: Annotated[Position, Meta(description="where to begin, as in reading records")] = "earliest"
-    until: Annotated[Position, Meta(description="where to stop, in the same form")] = "latest"
-    append: Annotated[bool, Meta(description="whether to add the records to a topic that exists")] = False
-    partitions: int | None = None
-    format: Format | None = None
-    settings: dict[str, str | int | float | bool | None] = {}
-
-
-class CopyProgress(msgspec.Struct, frozen=True):
-    """The progress of a copy: `done` of `total` offsets, and the records and bytes copied so far."""
-
-    done: int
-    total: int
-    copied_records: int
-    copied_bytes: int
 
 
 async def copy_topic(request: Request) -> Response:

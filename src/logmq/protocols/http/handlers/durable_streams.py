@@ -27,11 +27,12 @@ from logmq.protocols.http.durable.calls import on_streams, streams_of
 from logmq.protocols.http.durable.offsets import NOW, START, next_cursor, offset_text, parse_offset
 from logmq.protocols.http.durable.reader import DurableReader, events
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.requests.bodies import Query, body_of, query_of
+from logmq.protocols.http.requests.bodies import body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.calls import wait_for_capacity
+from logmq.wire.http.call import Query
 
 
 @on_streams

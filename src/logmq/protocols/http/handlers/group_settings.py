@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 from starlette.requests import Request
@@ -17,30 +17,7 @@ from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.requests.bodies import answer_json, json_of
 from logmq.protocols.jobs import require_settings
-
-
-class GroupSettingAnswer(msgspec.Struct, frozen=True):
-    """A setting of a group; `source` says whether the group has its own value."""
-
-    name: str
-    value: str
-    default: str
-    source: Literal["group", "default"]
-    meaning: str
-    allowed: str
-
-
-class GroupSettingsAnswer(msgspec.Struct, frozen=True):
-    """All settings of a group. Those that begin with `consumer.` are for groups that read logs, the rest for queues."""
-
-    group: str
-    settings: list[GroupSettingAnswer]
-
-
-class GroupSettingsChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Settings to change; null resets a setting."""
-
-    settings: dict[str, str | int | float | bool | None]
+from logmq.wire.http.groups import GroupSettingAnswer, GroupSettingsAnswer, GroupSettingsChange
 
 
 async def show_settings(request: Request) -> Response:

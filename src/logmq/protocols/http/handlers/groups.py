@@ -9,10 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Annotated, Literal, NamedTuple
+from typing import NamedTuple
 
 import msgspec
-from msgspec import UNSET, Meta, UnsetType
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -23,200 +22,42 @@ from logmq.broker.reporting.lag import Lag, TopicLags, by_topic, lag_in, partiti
 from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
 from logmq.config import show_address
 from logmq.errors import GroupHasMembers, OffsetsLost, UnknownGroup
-from logmq.limits import HTTP_GROUP_OFFSETS_MAX, HTTP_PAGE_GROUPS_MAX, QUEUE_READ_AHEAD_COUNT
+from logmq.limits import QUEUE_READ_AHEAD_COUNT
 from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of, operations_of, session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.queues import delete_idle_queue
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.offsets import OffsetUnit, offset_unit, resolve_offset
-from logmq.protocols.http.records.open_transactions import OpenTransactionAnswer, transactions_for
-from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.http.records.offsets import offset_unit, resolve_offset
+from logmq.protocols.http.records.open_transactions import transactions_for
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opening
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
+from logmq.wire.http.groups import (
+    GroupAnswer,
+    GroupJobs,
+    GroupLine,
+    GroupPage,
+    GroupPartition,
+    GroupsQuery,
+    GroupType,
+    MemberAnswer,
+    Move,
+    NewOffsets,
+    OffsetAnswer,
+    OffsetsAnswer,
+    OffsetsQuery,
+    Reset,
+    ResetAnswer,
+)
 from logmq.wire.jobs import JobState, QueueReport
-
-GroupType = Literal["classic", "consumer", "share"]
-Offset = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-PartitionNumber = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 
 _TURN_OFFSET_COUNT = 500
 """Offsets checked or looked up before other clients get their turn, in some 3 ms."""
 
 _REPORTS_AT_ONCE = 50
 """Groups whose coordinators are asked for their members at the same time."""
-
-
-class GroupsQuery(Query, frozen=True):
-    """Which groups to list."""
-
-    search: Annotated[str, Meta(description="a case-insensitive substring of the name")] = ""
-    topic: Annotated[str | None, Meta(description="only groups that read this topic, and their lag in it")] = None
-    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
-    limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="groups in one page")] = HTTP_PAGE_GROUPS_MAX
-
-
-class GroupJobs(msgspec.Struct, frozen=True):
-    """The sums over the queues of a share group."""
-
-    ready: int
-    delayed: int
-    running: int
-    dead: int
-    worker_count: int
-    problem_count: int
-
-
-class GroupLine(msgspec.Struct, frozen=True):
-    """A group in a list, and what it has yet to read, including partitions without a committed offset.
-
-    `lag_records` is for its batch topics, and an upper bound unless `lag_records_exact`. `lag_bytes` is for its plain
-    topics. Each is null if it has no such topic. `lag` is deprecated: it adds up records and bytes, and leaves out
-    partitions without a committed offset.
-
-    Only a share group has `jobs`. Its `lag_records` counts its unfinished jobs, in topics of either format.
-    """
-
-    group: str
-    type: GroupType
-    state: str
-    member_count: int
-    topic_count: int
-    lag: int
-    lag_records: int | None
-    lag_records_exact: bool
-    lag_bytes: int | None
-    jobs: GroupJobs | UnsetType = UNSET
-
-
-class GroupPage(msgspec.Struct, frozen=True):
-    """Groups by name; `total` counts all matches, `next` is the next page's `after`."""
-
-    groups: list[GroupLine]
-    total: int
-    next: str | None
-
-
-class GroupPartition(msgspec.Struct, frozen=True):
-    """A partition that a member reads."""
-
-    topic: str
-    partition: int
-
-
-class MemberAnswer(msgspec.Struct, frozen=True):
-    """A member of a group, and the partitions it currently reads."""
-
-    member_id: str
-    client_id: str
-    client_host: str
-    instance_id: str | None
-    partitions: list[GroupPartition]
-
-
-class OffsetAnswer(msgspec.Struct, frozen=True):
-    """A group's committed offset in a partition, and its lag.
-
-    `lag` is the distance between offsets, in the topic's `offset_unit`. Like `offset` and `committed_ms`, it is null if
-    nothing was committed. `lag_records` or `lag_bytes` is what remains to be read, as for a group in a list.
-    `high_watermark` is a deprecated name of `last_stable_offset`.
-    """
-
-    topic: str
-    partition: int
-    offset: int | None
-    metadata: str
-    committed_ms: int | None
-    log_start_offset: int
-    last_stable_offset: int
-    log_end_offset: int
-    high_watermark: int
-    lag: int | None
-    lag_records: int | None
-    lag_records_exact: bool
-    lag_bytes: int | None
-    offset_unit: OffsetUnit
-    member_id: str | None
-
-
-class GroupAnswer(msgspec.Struct, frozen=True):
-    """A group. `protocol` is the method of assigning partitions, `coordinator` the broker that manages the group.
-
-    `offsets` has all partitions of its topics, and the lag is their sum. `damage` says why committed offsets may be
-    missing, and is normally null. `operations` are those that the client may use.
-    """
-
-    group: str
-    type: GroupType
-    state: str
-    protocol: str
-    generation: int
-    coordinator: str
-    members: list[MemberAnswer]
-    offsets: list[OffsetAnswer]
-    lag_records: int | None
-    lag_records_exact: bool
-    lag_bytes: int | None
-    open_transactions: list[OpenTransactionAnswer]
-    damage: str | None
-    operations: list[str]
-
-
-class OffsetsAnswer(msgspec.Struct, frozen=True):
-    """The offsets that a group has committed."""
-
-    offsets: list[OffsetAnswer]
-
-
-class NewOffset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The offset of the record that a group will read next."""
-
-    topic: str
-    partition: PartitionNumber
-    offset: Offset
-
-
-class NewOffsets(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Offsets to set; those of other partitions stay."""
-
-    offsets: Annotated[list[NewOffset], Meta(min_length=1, max_length=HTTP_GROUP_OFFSETS_MAX)]
-
-
-class Reset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a group will continue in a topic: in one partition, or in all."""
-
-    topic: str
-    to: Annotated[
-        Offset | str,
-        Meta(description="a number, `earliest`, `latest`, `-10` (the last ten), `@` and milliseconds, or an ISO time"),
-    ]
-    partition: PartitionNumber | None = None
-    dry_run: bool = False
-
-
-class Move(msgspec.Struct, frozen=True, rename={"origin": "from"}):
-    """A group's offset in a partition, before and after; `from` is null if it had none."""
-
-    topic: str
-    partition: int
-    origin: int | None
-    to: int
-
-
-class ResetAnswer(msgspec.Struct, frozen=True):
-    """The offsets that were changed, or would be."""
-
-    offsets: list[Move]
-
-
-class OffsetsQuery(Query, frozen=True):
-    """Which of a group's offsets to delete."""
-
-    topic: str
-    partition: Annotated[PartitionNumber | None, Meta(description="the partition; without it all of the topic's")] = (
-        None
-    )
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

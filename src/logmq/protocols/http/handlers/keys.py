@@ -3,39 +3,20 @@
 from __future__ import annotations
 
 import base64
-from typing import Annotated
 
-from msgspec import Meta, Struct
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.newest import find_newest
 from logmq.errors import ValuesOnly, shown
-from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput, NoRecord
-from logmq.protocols.http.records.stored_records import DecodingQuery, Values, answers_of
+from logmq.protocols.http.records.stored_records import answers_of, view_of
 from logmq.protocols.http.requests.bodies import answer_json, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
-from logmq.wire.partitioner import KeyHash
-
-
-class KeyQuery(DecodingQuery, frozen=True):
-    """Where to look, and how to return the value."""
-
-    partition: (
-        Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="only this partition; by default all")] | None
-    ) = None
-    values: Annotated[Values, Meta(description="json: a value that is JSON is given as JSON")] = "text"
-    base64: Annotated[bool, Meta(description="whether the key in the path is URL-safe base64, for binary keys")] = False
-
-
-class PartitionerAnswer(Struct, frozen=True):
-    """The hash of a key that, modulo the number of partitions, is its partition."""
-
-    partitioner: Annotated[KeyHash, Meta(description="murmur2 as in Kafka's Java client, crc32 as in librdkafka")]
+from logmq.wire.http.records import KeyQuery, PartitionerAnswer
 
 
 async def partitioner(request: Request) -> Response:
@@ -48,7 +29,7 @@ async def partitioner(request: Request) -> Response:
 async def newest_record(request: Request) -> Response:
     """Return the newest record of a key. Its value is null if the key was deleted."""
     query, context, key = query_of(request, KeyQuery), context_of(request), request.path_params["key"]
-    topic, view = context.broker.topics.get(request.path_params["topic"]), query.view(query.values)
+    topic, view = context.broker.topics.get(request.path_params["topic"]), view_of(query, query.values)
     missing = NoRecord(f"there is no record with this key in {topic.name}", "key")
     if topic.format is Format.PLAIN:
         raise missing if await _may_get_keys(context.broker, topic) else ValuesOnly(topic.name, "keys", "key")

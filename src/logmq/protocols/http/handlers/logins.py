@@ -13,27 +13,8 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import AuthenticationOff, answer_error
 from logmq.protocols.http.requests.bodies import answer_json, json_of
 from logmq.security.access import Operation, ResourceType
-from logmq.security.session import Method
-
-
-class NewLogin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A user and its password."""
-
-    user: str
-    password: str
-
-
-class WhoAnswer(msgspec.Struct, frozen=True):
-    """The current user. `method` is how it logged in, null without a login; a console login ends at `expires_ms`.
-
-    `operations` are those that it may use on the cluster, `creates_topics` says whether it may create any topic.
-    """
-
-    principal: str
-    method: Method | None
-    expires_ms: int | None
-    operations: list[str]
-    creates_topics: bool
+from logmq.wire.http.access import NewLogin, WhoAnswer
+from logmq.wire.login_method import Method
 
 
 async def log_in(request: Request) -> Response:

@@ -5,166 +5,41 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 from itertools import groupby
-from typing import Annotated, Any, Literal
+from typing import Any
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
-from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
-from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
-from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.http.records.stored_records import RecordView, answers_of, view_of
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opened, opening
+from logmq.wire.http.queues import (
+    CountersAnswer,
+    JobAnswer,
+    JobCount,
+    JobPage,
+    JobsQuery,
+    JobsToCancel,
+    JobsToRetry,
+    QueueAnswer,
+    QueueLine,
+    QueuePage,
+    QueuePartition,
+    QueuesAnswer,
+    QueuesQuery,
+    WorkerAnswer,
+)
+from logmq.wire.http.records import RecordAnswer
 from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, QueueReport
 
 _AUDITED_IDS_MAX = 10
 _KEY_SIZE_MAX = 100
-
-
-class QueuesQuery(Query, frozen=True):
-    """Which queues to list."""
-
-    search: Annotated[str, Meta(description="a case-insensitive substring of the group's name")] = ""
-    topic: Annotated[str | None, Meta(description="only the queues of this topic")] = None
-    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
-    limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="queues in one page")] = HTTP_PAGE_GROUPS_MAX
-
-
-class QueueLine(msgspec.Struct, frozen=True):
-    """A queue in a list, with the number of its jobs in each state.
-
-    `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
-    since which the oldest ready job has been waiting. `problems` are for an operator to look into.
-    """
-
-    group: str
-    topic: str
-    ready: int
-    delayed: int
-    running: int
-    dead: int
-    oldest_ready_ms: int | None
-    next_due_ms: int | None
-    dead_letter_topic: str | None
-    worker_count: int
-    problems: list[str]
-
-
-class QueuePage(msgspec.Struct, frozen=True):
-    """Queues by group and topic; `total` counts all matches, `next` is the next page's `after`."""
-
-    queues: list[QueueLine]
-    total: int
-    next: str | None
-
-
-class QueuePartition(msgspec.Struct, frozen=True):
-    """All jobs before `start_offset` are finished; `unfinished` counts those that are ready, delayed or running."""
-
-    partition: int
-    start_offset: int
-    unfinished: int
-
-
-class WorkerAnswer(msgspec.Struct, frozen=True):
-    """A worker that holds jobs or waits for one. `since_ms` is when it took the oldest of its running jobs."""
-
-    name: str
-    running: int
-    since_ms: int | None
-
-
-class CountersAnswer(msgspec.Struct, frozen=True):
-    """What has happened to the jobs of a queue since a broker last loaded it."""
-
-    taken: int
-    done: int
-    retried: int
-    expired: int
-    dead: int
-    cancelled: int
-    duplicates: int
-    lost: int
-
-
-class QueueAnswer(QueueLine, frozen=True):
-    """A queue, as in a list, with its partitions, workers and counters.
-
-    `version` grows when the queue is created again or its offsets are set.
-    """
-
-    partitions: list[QueuePartition]
-    workers: list[WorkerAnswer]
-    counters: CountersAnswer
-    version: int
-
-
-class QueuesAnswer(msgspec.Struct, frozen=True):
-    """The queues of a group, by topic."""
-
-    queues: list[QueueAnswer]
-
-
-class JobsQuery(DecodingQuery, frozen=True):
-    """Which jobs to list."""
-
-    state: Annotated[JobState, Meta(description="ready, delayed, running or dead")]
-    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
-    limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
-    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
-
-
-class JobAnswer(msgspec.Struct, frozen=True):
-    """An unfinished job. `attempts` includes a running one, and `error` says why the last one failed.
-
-    `time_ms` is when the job became ready, is due, started or died, depending on its state. `record` is null if its
-    message can no longer be read.
-    """
-
-    id: str
-    state: JobState
-    attempts: int
-    time_ms: int | None
-    error: str | None
-    worker: str | None
-    lock_expires_ms: int | None
-    record: RecordAnswer | None
-
-
-class JobPage(msgspec.Struct, frozen=True):
-    """Jobs by partition and offset; `next` is the next page's `after`."""
-
-    jobs: list[JobAnswer]
-    next: str | None
-
-
-JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
-
-
-class JobsToRetry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Either the `ids` of some jobs, or `states` for all jobs in them."""
-
-    ids: JobIds | None = None
-    states: Annotated[list[Literal["delayed", "dead"]], Meta(min_length=1)] | None = None
-
-
-class JobsToCancel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Either the `ids` of some jobs, or `states` for all jobs in them."""
-
-    ids: JobIds | None = None
-    states: Annotated[list[Literal["ready", "delayed", "dead"]], Meta(min_length=1)] | None = None
-
-
-class JobCount(msgspec.Struct, frozen=True):
-    """The number of jobs that were changed."""
-
-    count: int
 
 
 def queue_of(request: Request) -> tuple[str, str]:
@@ -251,7 +126,7 @@ def _answer(report: QueueReport) -> QueueAnswer:
 async def list_jobs(request: Request) -> Response:
     """List one page of the jobs in a state, with their messages."""
     query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
-    view = query.view(query.values)
+    view = view_of(query, query.values)
     after = _job_id(query.after, "after") if query.after else None
     jobs = await queues.jobs(*queue, query.state, after, query.limit)
     has_more = bool(jobs and await queues.jobs(*queue, query.state, jobs[-1].id, 1))

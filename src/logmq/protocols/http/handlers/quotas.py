@@ -9,29 +9,8 @@ from starlette.responses import Response
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of
 from logmq.security.quotas import Change, Quota
+from logmq.wire.http.access import QuotaRates, QuotasAnswer, UserQuota
 from logmq.wire.principals import Principal
-
-
-class QuotaRates(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Rate limits in bytes per second; null means that the default applies."""
-
-    produce: int | None = None
-    fetch: int | None = None
-
-
-class UserQuota(msgspec.Struct, frozen=True):
-    """A user's own quota."""
-
-    user: str
-    produce: int | None
-    fetch: int | None
-
-
-class QuotasAnswer(msgspec.Struct, frozen=True):
-    """The quotas that were set: the default, and those of users by name."""
-
-    default: QuotaRates
-    users: list[UserQuota]
 
 
 async def list_quotas(request: Request) -> Response:

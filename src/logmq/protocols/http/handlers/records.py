@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -16,14 +14,8 @@ from logmq.broker.consuming.records import NO_TIME, RecordPage
 from logmq.broker.producing.contents import Content
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import (
-    HTTP_READ_COUNT_MAX,
-    HTTP_READ_SIZE_MAX,
-    HTTP_READ_TIME_MAX_MS,
     HTTP_RECORDS_AT_ONCE_MAX,
     HTTP_SLICE_SIZE,
-    HTTP_TIMESTAMP_MAX_MS,
-    MIB,
-    PARTITION_COUNT_MAX,
 )
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.access.sessions import access_of, session_of
@@ -31,12 +23,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput, NoRecord, UnsupportedMediaType
 from logmq.protocols.http.records.lines import produce_lines
 from logmq.protocols.http.records.new_records import (
-    NO_TEXT,
-    DedupId,
-    DelayTime,
-    DueTime,
     FieldNames,
-    NewRecord,
     advise,
     contents_of,
     is_like_records,
@@ -45,11 +32,10 @@ from logmq.protocols.http.records.new_records import (
     only_record,
 )
 from logmq.protocols.http.records.offsets import EARLIEST, resolve_offset
-from logmq.protocols.http.records.producing import Placed, check_record_count, produce_contents, topic_for
-from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, Values, answers_of
+from logmq.protocols.http.records.producing import check_record_count, produce_contents, topic_for
+from logmq.protocols.http.records.stored_records import answers_of, view_of
 from logmq.protocols.http.requests.bodies import (
     JSON,
-    Query,
     answer_json,
     body_of,
     check_object_count,
@@ -64,6 +50,18 @@ from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.records.json_input import seconds_warning
 from logmq.records.records import BatchRecord
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.http.producing import (
+    NO_TEXT,
+    NewRecord,
+    NewRecords,
+    ProducedAnswer,
+    ProduceQuery,
+)
+from logmq.wire.http.records import (
+    DownloadQuery,
+    ReadQuery,
+    RecordsAnswer,
+)
 
 NDJSON = "application/x-ndjson"
 BYTES = "application/octet-stream"
@@ -75,77 +73,6 @@ _HINT = (
     "the whole body was stored as the value; to store it as a record, send it with the header Content-Type:"
     " application/json, as curl --json does"
 )
-
-Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="the number of the partition")]
-
-
-class ProduceQuery(Query, frozen=True):
-    """The partition for the records; the other parameters are for a body that is itself the value."""
-
-    partition: Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="default for the records")] | None = None
-    key: Annotated[str, Meta(description="the record's key, if the body is a raw value")] | None = None
-    timestamp_ms: (
-        Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, description="the timestamp, if the body is a raw value")]
-        | None
-    ) = None
-    delay_ms: DelayTime | None = None
-    due_ms: DueTime | None = None
-    dedup_id: DedupId | None = None
-
-
-class NewRecords(NewRecord, frozen=True, forbid_unknown_fields=True):
-    """Records to be stored: a list, or the fields of a single one."""
-
-    records: list[NewRecord] | None = None
-
-
-class ProducedAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The partition and offset of each record, in the order of the request."""
-
-    offsets: list[Placed]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
-
-
-class ReadQuery(DecodingQuery, frozen=True):
-    """Which records to read."""
-
-    partition: Partition = 0
-    offset: Annotated[
-        str,
-        Meta(description="a number, earliest, latest, -10 (the last ten), @ and milliseconds, or an ISO 8601 time"),
-    ] = "earliest"
-    count: Annotated[int, Meta(ge=1, le=HTTP_READ_COUNT_MAX, description="maximum number of records")] = 100
-    timeout_ms: Annotated[
-        int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait for records")
-    ] = 0
-    bytes_max: Annotated[
-        int, Meta(ge=1, le=HTTP_READ_SIZE_MAX, description="approximate size limit; at least one record is returned")
-    ] = MIB
-    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
-
-
-class RecordsAnswer(msgspec.Struct, frozen=True):
-    """Records of a partition, and the offset from which to read the next ones.
-
-    Reading stops at `last_stable_offset`, which is below `log_end_offset` while a transaction is open. `high_watermark`
-    is a deprecated name of `last_stable_offset`.
-    """
-
-    topic: str
-    partition: int
-    log_start_offset: int
-    last_stable_offset: int
-    log_end_offset: int
-    high_watermark: int
-    records: list[RecordAnswer]
-    next_offset: int
-
-
-class DownloadQuery(Query, frozen=True):
-    """Where the record is."""
-
-    partition: Partition = 0
 
 
 # -- producing -------------------------------------------------------------------------------------------------------
@@ -229,7 +156,7 @@ async def _produce_value(request: Request, query: ProduceQuery, kind: str) -> Re
 async def read_records(request: Request) -> Response:
     """Read records from an offset on; with a timeout, wait for new ones if there are none."""
     query, context = query_of(request, ReadQuery), context_of(request)
-    kind, view = negotiate_type(request, (JSON, NDJSON, BYTES)), query.view(query.values)
+    kind, view = negotiate_type(request, (JSON, NDJSON, BYTES)), view_of(query, query.values)
     partition = TopicPartition(request.path_params["topic"], query.partition)
     topic = context.broker.topics.check_partition(partition)
     offset = await resolve_offset(context, partition, query.offset)

@@ -12,69 +12,29 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Annotated, Literal
+from typing import Literal
 
-import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.consuming.reading import read
 from logmq.broker.consuming.searching import FIELDS, Text, search
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, Throttled, Unavailable, UnreadableBatch
-from logmq.limits import HTTP_SEARCH_SLICE_SIZE, HTTP_SEARCH_TEXT_SIZE_MAX, HTTP_SEARCHES_MAX, PARTITION_COUNT_MAX
+from logmq.limits import HTTP_SEARCH_SLICE_SIZE, HTTP_SEARCHES_MAX
 from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import InvalidInput, problem_of
 from logmq.protocols.http.records.decoded_search import search_decoded
 from logmq.protocols.http.records.offsets import resolve_offset
-from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, answers_of
+from logmq.protocols.http.records.stored_records import RecordView, answers_of, view_of
 from logmq.protocols.http.requests.bodies import answer_events, event_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.security.access import Access, Operation, ResourceType
+from logmq.wire.http.records import RecordAnswer, SearchEnd, SearchProgress, SearchQuery
 
 _PROGRESS_INTERVAL_S = 0.2
-_MATCHES_MAX = 10_000
 _RETRY_AFTER_MS = 1000
-
-
-class SearchQuery(DecodingQuery, frozen=True):
-    """What to search for, and where."""
-
-    query: Annotated[str, Meta(min_length=1, max_length=HTTP_SEARCH_TEXT_SIZE_MAX, description="the text to be found")]
-    fields: Annotated[str, Meta(description="comma-separated list of key, value and headers")] = msgspec.field(
-        default=",".join(FIELDS), name="in"
-    )
-    partition: Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="default: all partitions")] | None = None
-    offset: Annotated[str, Meta(description="where to begin, as in reading records")] = "earliest"
-    until: Annotated[
-        int, Meta(ge=0, le=2**63 - 1, description="the offset before which to stop; by default the current end")
-    ] = 2**63 - 1
-    matches_max: Annotated[int, Meta(ge=1, le=_MATCHES_MAX, description="maximum number of matches")] = 100
-    ignore_case: Annotated[bool, Meta(description="whether to ignore case")] = True
-
-
-class SearchProgress(msgspec.Struct):
-    """The progress of a search: its offset in the current partition, and its totals."""
-
-    partition: int
-    offset: int
-    end_offset: int
-    scanned_records: int = 0
-    scanned_bytes: int = 0
-    undecoded_records: int = 0
-    """Records that could not be decoded (for example without their schema), and were searched as stored."""
-
-
-class SearchEnd(msgspec.Struct, frozen=True):
-    """Why a search has ended, and its totals."""
-
-    reason: Literal["end", "matches_max", "stopping"]
-    matches: int
-    scanned_records: int
-    scanned_bytes: int
-    undecoded_records: int = 0
 
 
 async def search_records(request: Request) -> Response:
@@ -91,7 +51,7 @@ async def search_records(request: Request) -> Response:
     if request.method == "HEAD":
         return answer_events(())
     text = Text(query.query, fields, ignore_case=query.ignore_case)
-    events = Search(context, access_of(request), text, query.until, query.matches_max, query.view()).run(
+    events = Search(context, access_of(request), text, query.until, query.matches_max, view_of(query)).run(
         list(zip(partitions, starts, strict=True))
     )
     return answer_events(events)

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Annotated, Any
+from typing import Any
 
-from msgspec import Meta
 from starlette.requests import HTTPConnection, Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
-from logmq.limits import LIVE_RATE_MAX
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.connection.output import HttpOutput, output_of
 from logmq.protocols.http.connection.websocket import SocketOutput
@@ -30,32 +28,15 @@ from logmq.protocols.http.live.socket_producer import SocketProducer
 from logmq.protocols.http.live.subscription import LiveSubscription, SubscriptionEnd
 from logmq.protocols.http.problems import answer_error
 from logmq.protocols.http.records.offsets import LATEST
-from logmq.protocols.http.records.stored_records import DecodingQuery, Values
+from logmq.protocols.http.records.stored_records import view_of
 from logmq.protocols.http.requests.bodies import query_of
 from logmq.protocols.http.requests.long_poll import wait_for_disconnect
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.http.records import StreamQuery
 
 _GOING_AWAY, _POLICY, _FAILED = 1001, 1008, 1011
 _LAST_TIME_MAX_S = 1.0
 """How long the end of a stream may wait for the client to read what precedes it."""
-
-
-class StreamQuery(DecodingQuery, frozen=True):
-    """Which records to stream, and at what rate."""
-
-    offset: Annotated[
-        str,
-        Meta(description="where to begin: a number, earliest, latest, -10 (the last ten), @<ms> or an ISO time"),
-    ] = LATEST
-    partition: Annotated[int, Meta(ge=0, description="default: all partitions")] | None = None
-    values: Annotated[Values, Meta(description="json gives values that are JSON as JSON")] = "text"
-    rate_max: (
-        Annotated[
-            int, Meta(ge=1, le=LIVE_RATE_MAX, description="maximum records per second; the rest is skipped evenly")
-        ]
-        | None
-    ) = None
-    after: Annotated[str, Meta(description="the id of the event to continue after, as Last-Event-ID")] | None = None
 
 
 class Opening:
@@ -82,7 +63,7 @@ async def _open(connection: HTTPConnection, query: StreamQuery, format: EventFor
     context, hub = context_of(connection), hub_of(connection)
     access_of(connection).require(Operation.READ, ResourceType.TOPIC, connection.path_params["topic"])
     topic = await context.broker.topics.find(connection.path_params["topic"])
-    selection = Selection(topic, query.partition, query.view(query.values), query.rate_max, format)
+    selection = Selection(topic, query.partition, view_of(query, query.values), query.rate_max, format)
     await context.broker.refresh_bounds(followed(topic, query.partition))
     if (last_id := _last_id(connection, query)) is not None:
         start = after_event(context, topic, query.partition, last_id)

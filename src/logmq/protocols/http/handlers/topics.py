@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Literal
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -15,119 +13,25 @@ from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, tak
 from logmq.broker.topics import DEFAULT
 from logmq.config import TOPIC_SETTINGS
 from logmq.config.ignored_settings import IGNORED_SETTINGS
-from logmq.limits import HTTP_PAGE_TOPICS_MAX
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.records.offsets import OffsetUnit, offset_unit
-from logmq.protocols.http.records.open_transactions import OpenTransactionAnswer, transactions_for
-from logmq.protocols.http.requests.bodies import Query, answer_json, json_of, query_of
+from logmq.protocols.http.records.offsets import offset_unit
+from logmq.protocols.http.records.open_transactions import transactions_for
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
-
-
-class TopicsQuery(Query, frozen=True):
-    """Which topics to list."""
-
-    search: Annotated[str, Meta(description="a case-insensitive substring of the name")] = ""
-    internal: Annotated[bool, Meta(description="whether to list the broker's own topics too")] = False
-    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
-    limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_TOPICS_MAX, description="topics in one page")] = 1000
-
-
-class TopicLine(msgspec.Struct, frozen=True):
-    """A topic in a list. `record_count` is the number of records that readers see, and null for a plain topic.
-
-    Unless `record_count_exact`, it is an upper bound. `compacted` is null if the client may not see the settings.
-    `appended_records` (which includes transaction markers and aborted records) and `appended_bytes` grow with each
-    append, so two responses give the rates between them. They may be reset.
-    """
-
-    name: str
-    format: Format
-    internal: bool
-    partition_count: int
-    size_bytes: int
-    offset_unit: OffsetUnit
-    compacted: bool | None
-    record_count: int | None
-    record_count_exact: bool
-    appended_records: int | None
-    appended_bytes: int
-
-
-class TopicPage(msgspec.Struct, frozen=True):
-    """Topics by name; `total` counts all matches, `next` is the next page's `after`."""
-
-    topics: list[TopicLine]
-    total: int
-    next: str | None
-
-
-class NewTopic(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A topic to create; without `partitions` it gets the broker's default number."""
-
-    name: str
-    partitions: int | None = None
-    format: Format = Format.BATCH
-    settings: dict[str, str | int | float | bool] = {}
-
-
-class TopicChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The new number of partitions, and settings to change; null resets a setting."""
-
-    partitions: int | None = None
-    settings: dict[str, str | int | float | bool | None] = {}
-
-
-class PartitionAnswer(msgspec.Struct, frozen=True):
-    """Where a partition begins and ends, its number of records (as for a topic in a list), and its size on disk.
-
-    Readers stop at `last_stable_offset`, which is below `log_end_offset` while a transaction is open. `high_watermark`
-    is a deprecated name of `last_stable_offset`.
-    """
-
-    partition: int
-    log_start_offset: int
-    last_stable_offset: int
-    log_end_offset: int
-    high_watermark: int
-    record_count: int | None
-    record_count_exact: bool
-    size_bytes: int
-    segment_count: int
-
-
-class SettingAnswer(msgspec.Struct, frozen=True):
-    """A setting of a topic; `source` says whether the topic has its own value."""
-
-    name: str
-    value: str
-    source: Literal["topic", "default"]
-    meaning: str
-
-
-class TopicAnswer(msgspec.Struct, frozen=True):
-    """A topic; without settings for clients that may not see them. `operations` are those that the client may use.
-
-    `loss_epoch` changes when the broker may have lost its newest data, as in a restore, and reuses those offsets.
-    """
-
-    name: str
-    format: Format
-    internal: bool
-    offset_unit: OffsetUnit
-    compacted: bool | None
-    created_ms: int
-    record_count: int | None
-    record_count_exact: bool
-    size_bytes: int
-    partitions: list[PartitionAnswer]
-    open_transactions: list[OpenTransactionAnswer]
-    settings: list[SettingAnswer]
-    operations: list[str]
-    loss_epoch: int
+from logmq.wire.http.topics import (
+    NewTopic,
+    PartitionAnswer,
+    SettingAnswer,
+    TopicAnswer,
+    TopicChange,
+    TopicLine,
+    TopicPage,
+    TopicsQuery,
+)
 
 
 async def list_topics(request: Request) -> Response:

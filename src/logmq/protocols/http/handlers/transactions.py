@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.entries import StoredOffset
-from logmq.limits import HTTP_GROUP_OFFSETS_MAX
 from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.context import HttpContext, context_of
-from logmq.protocols.http.handlers.groups import NewOffset
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.new_records import NewRecord, contents_of
+from logmq.protocols.http.records.new_records import contents_of
 from logmq.protocols.http.records.producing import RecordWriter, check_record_count, places_of
 from logmq.protocols.http.requests.bodies import answer_json, body_of, check_object_count, decoded, utf8_of
 from logmq.protocols.ingest import EncodedRecords
@@ -25,41 +21,7 @@ from logmq.records.json_input import seconds_warning
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.calls import wait_for_capacity
 from logmq.turns import in_turns
-
-
-class TopicRecord(NewRecord, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A record to be stored, and its topic."""
-
-    topic: str
-
-
-class GroupOffset(NewOffset, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The offset of the record that a group will read next."""
-
-    group: str
-
-
-class NewTransaction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Records and group offsets to store atomically."""
-
-    records: list[TopicRecord] = []
-    offsets: Annotated[list[GroupOffset], Meta(max_length=HTTP_GROUP_OFFSETS_MAX)] = []
-
-
-class TopicPlaced(msgspec.Struct, frozen=True, gc=False):
-    """Where a record is stored."""
-
-    topic: str
-    partition: int
-    offset: int
-
-
-class TransactionAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The partition and offset of each record, in the order of the request."""
-
-    offsets: list[TopicPlaced]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
+from logmq.wire.http.transactions import GroupOffset, NewTransaction, TopicPlaced, TopicRecord, TransactionAnswer
 
 
 async def run_transaction(request: Request) -> Response:

@@ -5,10 +5,7 @@ Users may change their own password and tokens without any right.
 
 from __future__ import annotations
 
-from typing import Annotated
-
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -18,70 +15,19 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of
 from logmq.security.tokens import Token
 from logmq.security.users import User
+from logmq.wire.http.access import (
+    MadeToken,
+    NewPassword,
+    NewToken,
+    NewUser,
+    TokenAnswer,
+    TokensAnswer,
+    UserAnswer,
+    UsersAnswer,
+)
 
 _NO_CONTENT = 204
 _CREATED = 201
-
-
-class UserAnswer(msgspec.Struct, frozen=True):
-    """A user, and the SASL mechanisms it can use."""
-
-    user: str
-    superuser: bool
-    created_ms: int
-    mechanisms: list[str]
-
-
-class UsersAnswer(msgspec.Struct, frozen=True):
-    """All users by name."""
-
-    users: list[UserAnswer]
-
-
-class NewUser(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A user to create."""
-
-    user: str
-    password: str
-    superuser: bool = False
-
-
-class NewPassword(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A new password."""
-
-    password: str
-
-
-class TokenAnswer(msgspec.Struct, frozen=True):
-    """A token without its secret; `expires_ms` is null if it is valid until revoked."""
-
-    user: str
-    name: str
-    created_ms: int
-    expires_ms: int | None
-
-
-class TokensAnswer(msgspec.Struct, frozen=True):
-    """Tokens by user and name."""
-
-    tokens: list[TokenAnswer]
-
-
-class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A token to create."""
-
-    user: str
-    name: str
-    expires_ms: Annotated[int, Meta(ge=0, le=2**53, description="milliseconds since 1970; null: never")] | None = None
-
-
-class MadeToken(msgspec.Struct, frozen=True):
-    """A new token, which is shown only this once."""
-
-    user: str
-    name: str
-    expires_ms: int | None
-    token: str
 
 
 # -- users -----------------------------------------------------------------------------------------------------------

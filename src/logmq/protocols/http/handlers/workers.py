@@ -3,100 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import InvalidJobId
-from logmq.limits import (
-    HTTP_READ_TIME_MAX_MS,
-    JOB_DELAY_MAX_MS,
-    JOB_LOCK_MAX_MS,
-    JOB_LOCK_MIN_MS,
-    JOBS_TAKEN_MAX,
-    JOBS_TAKEN_SIZE,
-    MIB,
-    WORKER_NAME_SIZE_MAX,
-)
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.queues import queue_of
 from logmq.protocols.http.handlers.records import BYTES
 from logmq.protocols.http.problems import Fault, InvalidInput, ReceiptsRefused
-from logmq.protocols.http.records.stored_records import DecodingQuery, RecordAnswer, RecordView, Values, answers_of
+from logmq.protocols.http.records.stored_records import RecordView, answers_of, view_of
 from logmq.protocols.http.requests.bodies import JSON, answer_json, body_of, json_of, query_of
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
+from logmq.wire.http.workers import Extension, Receipts, Rejection, Retry, TakenJob, TakenJobs, TakeQuery
 from logmq.wire.jobs import JobId, JobReceipt, Outcome, Taken, TakeRequest
-
-LockTime = Annotated[int, Meta(ge=JOB_LOCK_MIN_MS, le=JOB_LOCK_MAX_MS, description="how long the lock lasts")]
-
-
-class TakeQuery(DecodingQuery, frozen=True):
-    """How many jobs to take, and for how long."""
-
-    count: Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX, description="maximum number of jobs")] = 1
-    timeout_ms: Annotated[
-        int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait for a job")
-    ] = 0
-    lock_ms: LockTime | None = None
-    worker: (
-        Annotated[str, Meta(min_length=1, max_length=WORKER_NAME_SIZE_MAX, description="shown beside its running jobs")]
-        | None
-    ) = None
-    bytes_max: Annotated[
-        int, Meta(ge=1, le=JOBS_TAKEN_SIZE, description="approximate size limit; at least one job is returned")
-    ] = MIB
-    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
-
-
-class TakenJob(msgspec.Struct, frozen=True):
-    """A job that the worker holds for `lock_ms`. It needs the `receipt` to acknowledge it. The first attempt is 1."""
-
-    id: str
-    receipt: str
-    attempt: int
-    attempts_max: int
-    lock_ms: int
-    record: RecordAnswer
-
-
-class TakenJobs(msgspec.Struct, frozen=True):
-    """The jobs that were taken; none if the time ran out."""
-
-    jobs: list[TakenJob]
-
-
-class Receipts(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The `receipt` of one job, or the `receipts` of several."""
-
-    receipt: str | None = None
-    receipts: Annotated[list[str], Meta(max_length=JOBS_TAKEN_MAX)] | None = None
-
-
-class Rejection(Receipts, frozen=True):
-    """The `receipt` of one job or the `receipts` of several, and what went wrong."""
-
-    reason: str = ""
-
-
-class Retry(Rejection, frozen=True):
-    """The `receipt` of one job or the `receipts` of several, what went wrong, and when to try again."""
-
-    delay_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="instead of the group's back-off")] | None = (
-        None
-    )
-
-
-class Extension(Receipts, frozen=True):
-    """The `receipt` of one job or the `receipts` of several, and a new lock time if it should change."""
-
-    lock_ms: LockTime | None = None
-
 
 # -- taking ------------------------------------------------------------------------------------------------------------
 
@@ -104,7 +28,7 @@ class Extension(Receipts, frozen=True):
 async def take_jobs(request: Request) -> Response:
     """Take jobs and lock them; with a timeout, wait for the first one. The queue is created if it is missing."""
     query, context, (group, topic) = query_of(request, TakeQuery), context_of(request), queue_of(request)
-    kind, view = negotiate_type(request, (JSON, BYTES)), query.view(query.values)
+    kind, view = negotiate_type(request, (JSON, BYTES)), view_of(query, query.values)
     if (await body_of(request)).strip() not in {b"", b"{}"}:
         raise InvalidInput("this call has no body; put its options into the URL, as in ?count=10&timeout_ms=30000")
     session, taken = session_of(request), list[Taken]()

@@ -19,9 +19,9 @@ from typing import Protocol
 
 import msgspec
 
-from logmq.protocols.http.problems import Problem
-from logmq.protocols.http.records.stored_records import RecordAnswer
 from logmq.protocols.http.requests.bodies import event_of
+from logmq.wire.http.problems import Problem
+from logmq.wire.http.records import RecordAnswer
 
 _RETRY_MS = 2000
 """Time after which EventSource reconnects. A restart of the broker takes a fraction of a second."""

@@ -19,11 +19,12 @@ from logmq.limits import HTTP_SOCKET_MESSAGE_SIZE_MAX, HTTP_SOCKET_PRODUCES_MAX
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.events import problem_message
 from logmq.protocols.http.problems import InvalidInput, problem_of
-from logmq.protocols.http.records.new_records import NewRecord, contents_of
-from logmq.protocols.http.records.producing import Placed, produce_contents
+from logmq.protocols.http.records.new_records import contents_of
+from logmq.protocols.http.records.producing import produce_contents
 from logmq.protocols.http.requests.bodies import decoded
 from logmq.records.json_input import seconds_warning
 from logmq.security.session import Session
+from logmq.wire.http.producing import NewRecord, Placed
 
 _NO_ID = msgspec.Raw(b"null")
 

@@ -17,21 +17,13 @@ from logmq.errors import LogMQError
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import Fault, InvalidInput, invalid_input, problem_of
-from logmq.protocols.http.records.new_records import NewRecord, advise, contents_of
-from logmq.protocols.http.records.producing import PendingRecords, Range, RecordWriter
+from logmq.protocols.http.records.new_records import advise, contents_of
+from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import LineSplitter, slices_of
 from logmq.protocols.http.requests.bodies import check_utf8
 from logmq.records.json_input import seconds_warning, syntax_problem
 from logmq.security.session import Session
-
-
-class LinesAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How many records were stored, and where."""
-
-    count: int
-    partitions: list[Range]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
+from logmq.wire.http.producing import LinesAnswer, NewRecord, Range
 
 
 class LinesProducer:

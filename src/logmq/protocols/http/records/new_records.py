@@ -14,63 +14,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 import msgspec
-from msgspec import Meta, Raw
+from msgspec import Raw
 
 from logmq.broker.producing.contents import Content, Headers
 from logmq.errors import InvalidJobHeader
-from logmq.limits import HTTP_TIMESTAMP_MAX_MS, JOB_DELAY_MAX_MS, PARTITION_COUNT_MAX
 from logmq.protocols.http.problems import InvalidInput
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, with_due_time
+from logmq.wire.http.producing import NO_TEXT, Header, NewRecord
+from logmq.wire.http.records import Base64
 
 FieldNames: TypeAlias = Callable[[int], str]
 """Returns the prefix of a record's field names in problems, by the record's number."""
-
-NO_TEXT = Raw(b"null")
-
-# pandas writes the integers of a column with missing values as 7.0.
-_Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX)]
-_FloatPartition = Annotated[float, Meta(ge=0, lt=PARTITION_COUNT_MAX, multiple_of=1)]
-_Timestamp = Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS)]
-_FloatTimestamp = Annotated[float, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, multiple_of=1)]
-
-DelayTime = Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="queues hand the record out after this time")]
-DueTime = Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, description="queues hand the record out at this time")]
-DedupId = Annotated[str, Meta(min_length=1, description="queues skip the record if they have recently seen this id")]
-
-
-class Base64(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Binary data, encoded as base64."""
-
-    base64: bytes
-
-
-class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One header of a record; names may be repeated."""
-
-    name: str
-    value: str | Base64 | None
-
-
-class NewRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A record to be stored."""
-
-    value: Annotated[Raw, Meta(description='a string, null, {"base64": ...} or any other JSON, kept as its text')] = (
-        NO_TEXT
-    )
-    key: Annotated[Raw, Meta(description="same form as the value; determines the partition")] = NO_TEXT
-    headers: dict[str, str | Base64 | None] | list[Header] | None = None
-    partition: _Partition | _FloatPartition | None = None
-    timestamp_ms: _Timestamp | _FloatTimestamp | None = None
-    base64: Annotated[bytes, Meta(description="the value as bytes, in place of `value`")] | None = None
-    delay_ms: DelayTime | None = None
-    due_ms: DueTime | None = None
-    dedup_id: DedupId | None = None
-    offset: Annotated[float, Meta(description="ignored, so that exported records can be sent again")] | None = None
-    size_bytes: Annotated[float, Meta(description="ignored, like `offset`")] | None = None
-    decoded: Annotated[Raw, Meta(description="ignored, like `offset`")] = NO_TEXT
 
 
 def nth_record(index: int) -> str:

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
-from typing import Literal
 
 from logmq.broker.consuming.reading import offset_of_last
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput
-
-OffsetUnit = Literal["bytes", "records"]
+from logmq.wire.http.topics import OffsetUnit
 
 EARLIEST = "earliest"
 LATEST = "latest"

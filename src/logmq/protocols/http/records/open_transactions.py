@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import msgspec
 from starlette.requests import Request
 
 from logmq.broker.reporting.snapshots import Snapshot
@@ -12,24 +11,7 @@ from logmq.broker.transactions.holding import open_transactions
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.security.access import Access, Operation, ResourceType
-
-
-class OpenTransactionAnswer(msgspec.Struct, frozen=True):
-    """An open transaction in a partition. Readers see nothing from its `first_offset` on until it ends.
-
-    `transactional_id` is null if the client may not describe it, or no coordinator knows it. Its coordinator aborts it
-    `timeout_ms` after `began_ms`. If no coordinator answers for it, `timeout_ms` is null and `began_ms` is the
-    timestamp of its first record. `age_ms` is the time since `began_ms` by the broker's clock.
-    """
-
-    topic: str
-    partition: int
-    first_offset: int
-    producer_id: int
-    transactional_id: str | None
-    began_ms: int | None
-    age_ms: int | None
-    timeout_ms: int | None
+from logmq.wire.http.topics import OpenTransactionAnswer
 
 
 async def transactions_for(request: Request, snapshots: Iterable[Snapshot]) -> list[OpenTransactionAnswer]:

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-import msgspec
-
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.errors import LogMQError, UnknownPartition
@@ -22,22 +20,7 @@ from logmq.protocols.http.records.new_records import FieldNames, nth_record
 from logmq.protocols.ingest import ClientOrigin, EncodedRecords, TopicWriter, open_topic
 from logmq.security.session import Session
 from logmq.storage.engine import Appended, Appending
-
-
-class Placed(msgspec.Struct, frozen=True, gc=False):
-    """Where a record is stored."""
-
-    partition: int
-    offset: int
-
-
-class Range(msgspec.Struct, frozen=True):
-    """Records of one request in a partition; others may lie between them."""
-
-    partition: int
-    first_offset: int
-    last_offset: int
-    count: int
+from logmq.wire.http.producing import Placed, Range
 
 
 class PendingRecords:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from msgspec import UNSET, Meta, Raw, UnsetType
+from msgspec import Raw
 
 from logmq.broker.consuming.records import NO_TIME, size_of
 from logmq.config.kinds import ENCODING
@@ -15,51 +15,8 @@ from logmq.errors import shown
 from logmq.model import TopicMetadata
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.new_records import Base64
-from logmq.protocols.http.requests.bodies import Query
 from logmq.records.records import BatchRecord
-
-Values: TypeAlias = Literal["text", "json"]
-"""How values are returned: as strings, or as JSON if they are JSON."""
-
-
-class HeaderAnswer(msgspec.Struct, frozen=True):
-    """One header of a record."""
-
-    name: str
-    value: str | Base64 | None
-
-
-class DecodedAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The decoded key and value. One that could not be decoded is returned as stored, as text or base64."""
-
-    key: Any
-    value: Any
-    key_encoding: str | None = None
-    """None for null, as for the value."""
-    value_encoding: str | None = None
-    key_schema: str | None = None
-    """The schema's name and place."""
-    value_schema: str | None = None
-    key_problem: str | None = None
-    """Why it could not be decoded."""
-    value_problem: str | None = None
-
-
-class RecordAnswer(msgspec.Struct, frozen=True):
-    """A stored record: fields are strings if their bytes are UTF-8, else base64."""
-
-    partition: int
-    offset: int
-    timestamp_ms: int | None
-    """None in plain topics, whose records have no timestamp."""
-    key: str | Base64 | None
-    value: Any
-    headers: list[HeaderAnswer]
-    size_bytes: int
-    """Of key, value and headers."""
-    decoded: DecodedAnswer | UnsetType = UNSET
-    """If the request asks for it."""
+from logmq.wire.http.records import Base64, DecodedAnswer, DecodingQuery, HeaderAnswer, RecordAnswer, Values
 
 
 def answer_of(partition: int, record: BatchRecord, values: Values = "text") -> RecordAnswer:
@@ -107,22 +64,11 @@ class RecordView(NamedTuple):
     value_encoding: PayloadEncoding | None = None
 
 
-class DecodingQuery(Query, frozen=True, kw_only=True):
-    """The parameters of all calls that return records."""
-
-    decode: Annotated[bool, Meta(description="whether to add decoded keys and values")] = False
-    key_encoding: Annotated[str, Meta(description="overrides the topic's key.encoding, for example msgpack")] | None = (
-        None
-    )
-    value_encoding: (
-        Annotated[str, Meta(description="overrides the topic's value.encoding, for example avro:order.avsc")] | None
-    ) = None
-
-    def view(self, values: Values = "text") -> RecordView:
-        """The requested view. Naming an encoding implies decoding. Raises: InvalidInput."""
-        key = _encoding(self.key_encoding, "key_encoding")
-        value = _encoding(self.value_encoding, "value_encoding")
-        return RecordView(values, self.decode or key is not None or value is not None, key, value)
+def view_of(query: DecodingQuery, values: Values = "text") -> RecordView:
+    """The view that a query asks for. Naming an encoding implies decoding. Raises: InvalidInput."""
+    key = _encoding(query.key_encoding, "key_encoding")
+    value = _encoding(query.value_encoding, "value_encoding")
+    return RecordView(values, query.decode or key is not None or value is not None, key, value)
 
 
 def _encoding(text: str | None, name: str) -> PayloadEncoding | None:

@@ -26,6 +26,7 @@ from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInpu
 from logmq.protocols.http.requests.body_budget import claim_of
 from logmq.records.json_input import syntax_problem
 from logmq.utf8 import WrongEncoding, as_utf8
+from logmq.wire.http.call import Query
 
 T = TypeVar("T")
 
@@ -33,10 +34,6 @@ JSON = "application/json"
 EVENTS = "text/event-stream"
 _HELD = "logmq.body"
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
-
-
-class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parameters of a call: the fields define their names, types, bounds and defaults."""
 
 
 Q = TypeVar("Q", bound=Query)

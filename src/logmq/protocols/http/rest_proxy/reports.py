@@ -20,12 +20,13 @@ from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault
 from logmq.protocols.http.records.new_records import only_record
-from logmq.protocols.http.records.producing import PendingRecords, Placed, RecordWriter
+from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import ObjectSplitter, Slices, slices_of
 from logmq.protocols.http.requests.bodies import check_utf8, decoded
 from logmq.protocols.http.rest_proxy import v3
 from logmq.protocols.http.rest_proxy.errors import EmptyBody, RestProxyError, error_of
 from logmq.security.session import Session
+from logmq.wire.http.producing import Placed
 
 _encode = msgspec.json.Encoder().encode
 _RECORD = msgspec.json.Decoder(v3.Record)

@@ -13,8 +13,8 @@ import msgspec
 from msgspec import Meta, Raw
 
 from logmq.broker.producing.contents import Content
-from logmq.protocols.http.records.new_records import NO_TEXT
 from logmq.protocols.http.rest_proxy.embedded import Embedding, embedded
+from logmq.wire.http.producing import NO_TEXT
 
 MEDIA_TYPE = "application/vnd.kafka.v2+json"
 EMBEDDINGS: Mapping[str, Embedding] = {

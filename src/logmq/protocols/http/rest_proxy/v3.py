@@ -17,9 +17,9 @@ from msgspec import Meta, Raw
 from logmq.broker.producing.contents import Content
 from logmq.limits import HTTP_TIMESTAMP_MAX_MS
 from logmq.protocols.http.problems import InvalidInput
-from logmq.protocols.http.records.new_records import NO_TEXT
 from logmq.protocols.http.rest_proxy.embedded import embedded
 from logmq.protocols.http.rest_proxy.errors import NeedsSchema
+from logmq.wire.http.producing import NO_TEXT
 
 MEDIA_TYPE = "application/json"
 

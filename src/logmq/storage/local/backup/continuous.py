@@ -29,7 +29,7 @@ from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.objects.connecting import directory_of
 from logmq.storage.objects.contract import Objects, ServiceTimeout
 from logmq.storage.objects.errors import is_refusal
-from logmq.storage.statistics import BackupStatistics
+from logmq.wire.status import BackupStatistics
 
 _log = logger("logmq.backup")
 

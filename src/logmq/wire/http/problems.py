@@ -1,0 +1,28 @@
+"""The body of an error response: a problem document (RFC 9457)."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class RefusedReceipt(Struct, frozen=True):
+    """A job whose acknowledgement had no effect."""
+
+    receipt: str
+    code: str
+    detail: str
+
+
+class Problem(Struct, frozen=True, omit_defaults=True):
+    """A problem document."""
+
+    type: str
+    title: str
+    status: int
+    code: str
+    detail: str
+    field: str | None = None
+    stored: int | None = None
+    """How many records of the request were stored before the error."""
+    refused: list[RefusedReceipt] | None = None
+    """The receipts that were refused; the others of the request took effect."""

@@ -1,0 +1,164 @@
+"""The calls that describe queues, and that list, retry and cancel their jobs."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
+from logmq.wire.http.call import Call, Query
+from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
+from logmq.wire.jobs import JobState
+
+
+class QueuesQuery(Query, frozen=True):
+    """Which queues to list."""
+
+    search: Annotated[str, Meta(description="a case-insensitive substring of the group's name")] = ""
+    topic: Annotated[str | None, Meta(description="only the queues of this topic")] = None
+    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
+    limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="queues in one page")] = HTTP_PAGE_GROUPS_MAX
+
+
+class QueueLine(Struct, frozen=True):
+    """A queue in a list, with the number of its jobs in each state.
+
+    `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
+    since which the oldest ready job has been waiting. `problems` are for an operator to look into.
+    """
+
+    group: str
+    topic: str
+    ready: int
+    delayed: int
+    running: int
+    dead: int
+    oldest_ready_ms: int | None
+    next_due_ms: int | None
+    dead_letter_topic: str | None
+    worker_count: int
+    problems: list[str]
+
+
+class QueuePage(Struct, frozen=True):
+    """Queues by group and topic; `total` counts all matches, `next` is the next page's `after`."""
+
+    queues: list[QueueLine]
+    total: int
+    next: str | None
+
+
+class QueuePartition(Struct, frozen=True):
+    """All jobs before `start_offset` are finished; `unfinished` counts those that are ready, delayed or running."""
+
+    partition: int
+    start_offset: int
+    unfinished: int
+
+
+class WorkerAnswer(Struct, frozen=True):
+    """A worker that holds jobs or waits for one. `since_ms` is when it took the oldest of its running jobs."""
+
+    name: str
+    running: int
+    since_ms: int | None
+
+
+class CountersAnswer(Struct, frozen=True):
+    """What has happened to the jobs of a queue since a broker last loaded it."""
+
+    taken: int
+    done: int
+    retried: int
+    expired: int
+    dead: int
+    cancelled: int
+    duplicates: int
+    lost: int
+
+
+class QueueAnswer(QueueLine, frozen=True):
+    """A queue, as in a list, with its partitions, workers and counters.
+
+    `version` grows when the queue is created again or its offsets are set.
+    """
+
+    partitions: list[QueuePartition]
+    workers: list[WorkerAnswer]
+    counters: CountersAnswer
+    version: int
+
+
+class QueuesAnswer(Struct, frozen=True):
+    """The queues of a group, by topic."""
+
+    queues: list[QueueAnswer]
+
+
+class JobsQuery(DecodingQuery, frozen=True):
+    """Which jobs to list."""
+
+    state: Annotated[JobState, Meta(description="ready, delayed, running or dead")]
+    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
+    limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+
+
+class JobAnswer(Struct, frozen=True):
+    """An unfinished job. `attempts` includes a running one, and `error` says why the last one failed.
+
+    `time_ms` is when the job became ready, is due, started or died, depending on its state. `record` is null if its
+    message can no longer be read.
+    """
+
+    id: str
+    state: JobState
+    attempts: int
+    time_ms: int | None
+    error: str | None
+    worker: str | None
+    lock_expires_ms: int | None
+    record: RecordAnswer | None
+
+
+class JobPage(Struct, frozen=True):
+    """Jobs by partition and offset; `next` is the next page's `after`."""
+
+    jobs: list[JobAnswer]
+    next: str | None
+
+
+JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
+
+
+class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Either the `ids` of some jobs, or `states` for all jobs in them."""
+
+    ids: JobIds | None = None
+    states: Annotated[list[Literal["delayed", "dead"]], Meta(min_length=1)] | None = None
+
+
+class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Either the `ids` of some jobs, or `states` for all jobs in them."""
+
+    ids: JobIds | None = None
+    states: Annotated[list[Literal["ready", "delayed", "dead"]], Meta(min_length=1)] | None = None
+
+
+class JobCount(Struct, frozen=True):
+    """The number of jobs that were changed."""
+
+    count: int
+
+
+QUEUE_PATH = "/groups/{group}/queues/{topic}"
+
+LIST_QUEUES = Call("GET", "/queues", query=QueuesQuery, answer=QueuePage)
+LIST_QUEUES_OF_GROUP = Call("GET", "/groups/{group}/queues", answer=QueuesAnswer)
+DESCRIBE_QUEUE = Call("GET", QUEUE_PATH, answer=QueueAnswer)
+CREATE_QUEUE = Call("PUT", QUEUE_PATH, answer=QueueAnswer)
+DELETE_QUEUE: Call[None] = Call("DELETE", QUEUE_PATH)
+LIST_JOBS = Call("GET", f"{QUEUE_PATH}/jobs", query=JobsQuery, answer=JobPage)
+RETRY_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/retry", body=JobsToRetry, answer=JobCount)
+CANCEL_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/cancel", body=JobsToCancel, answer=JobCount)

@@ -1,0 +1,202 @@
+"""The calls that read records, and the form in which responses contain them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal, TypeAlias
+
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType, field
+
+from logmq.limits import (
+    HTTP_READ_COUNT_MAX,
+    HTTP_READ_SIZE_MAX,
+    HTTP_READ_TIME_MAX_MS,
+    HTTP_SEARCH_MATCHES_MAX,
+    HTTP_SEARCH_TEXT_SIZE_MAX,
+    LIVE_RATE_MAX,
+    MIB,
+    PARTITION_COUNT_MAX,
+)
+from logmq.wire.http.call import Call, Query
+from logmq.wire.partitioner import KeyHash
+
+Values: TypeAlias = Literal["text", "json"]
+"""How values are returned: as strings, or as JSON if they are JSON."""
+Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="the number of the partition")]
+
+
+class Base64(Struct, frozen=True, forbid_unknown_fields=True):
+    """Binary data, encoded as base64."""
+
+    base64: bytes
+
+
+class HeaderAnswer(Struct, frozen=True):
+    """One header of a record."""
+
+    name: str
+    value: str | Base64 | None
+
+
+class DecodedAnswer(Struct, frozen=True, omit_defaults=True):
+    """The decoded key and value. One that could not be decoded is returned as stored, as text or base64."""
+
+    key: Raw
+    value: Raw
+    key_encoding: str | None = None
+    """None for null, as for the value."""
+    value_encoding: str | None = None
+    key_schema: str | None = None
+    """The schema's name and place."""
+    value_schema: str | None = None
+    key_problem: str | None = None
+    """Why it could not be decoded."""
+    value_problem: str | None = None
+
+
+class RecordAnswer(Struct, frozen=True):
+    """A stored record: fields are strings if their bytes are UTF-8, else base64."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int | None
+    """None in plain topics, whose records have no timestamp."""
+    key: str | Base64 | None
+    value: Any
+    headers: list[HeaderAnswer]
+    size_bytes: int
+    """Of key, value and headers."""
+    decoded: DecodedAnswer | UnsetType = UNSET
+    """If the request asks for it."""
+
+
+class DecodingQuery(Query, frozen=True, kw_only=True):
+    """The parameters of all calls that return records."""
+
+    decode: Annotated[bool, Meta(description="whether to add decoded keys and values")] = False
+    key_encoding: Annotated[str, Meta(description="overrides the topic's key.encoding, for example msgpack")] | None = (
+        None
+    )
+    value_encoding: (
+        Annotated[str, Meta(description="overrides the topic's value.encoding, for example avro:order.avsc")] | None
+    ) = None
+
+
+class ReadQuery(DecodingQuery, frozen=True):
+    """Which records to read."""
+
+    partition: Partition = 0
+    offset: Annotated[
+        str,
+        Meta(description="a number, earliest, latest, -10 (the last ten), @ and milliseconds, or an ISO 8601 time"),
+    ] = "earliest"
+    count: Annotated[int, Meta(ge=1, le=HTTP_READ_COUNT_MAX, description="maximum number of records")] = 100
+    timeout_ms: Annotated[
+        int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait for records")
+    ] = 0
+    bytes_max: Annotated[
+        int, Meta(ge=1, le=HTTP_READ_SIZE_MAX, description="approximate size limit; at least one record is returned")
+    ] = MIB
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+
+
+class RecordsAnswer(Struct, frozen=True):
+    """Records of a partition, and the offset from which to read the next ones.
+
+    Reading stops at `last_stable_offset`, which is below `log_end_offset` while a transaction is open. `high_watermark`
+    is a deprecated name of `last_stable_offset`.
+    """
+
+    topic: str
+    partition: int
+    log_start_offset: int
+    last_stable_offset: int
+    log_end_offset: int
+    high_watermark: int
+    records: list[RecordAnswer]
+    next_offset: int
+
+
+class DownloadQuery(Query, frozen=True):
+    """Where the record is."""
+
+    partition: Partition = 0
+
+
+class KeyQuery(DecodingQuery, frozen=True):
+    """Where to look, and how to return the value."""
+
+    partition: (
+        Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="only this partition; by default all")] | None
+    ) = None
+    values: Annotated[Values, Meta(description="json: a value that is JSON is given as JSON")] = "text"
+    base64: Annotated[bool, Meta(description="whether the key in the path is URL-safe base64, for binary keys")] = False
+
+
+class PartitionerAnswer(Struct, frozen=True):
+    """The hash of a key that, modulo the number of partitions, is its partition."""
+
+    partitioner: Annotated[KeyHash, Meta(description="murmur2 as in Kafka's Java client, crc32 as in librdkafka")]
+
+
+class SearchQuery(DecodingQuery, frozen=True):
+    """What to search for, and where."""
+
+    query: Annotated[str, Meta(min_length=1, max_length=HTTP_SEARCH_TEXT_SIZE_MAX, description="the text to be found")]
+    fields: Annotated[str, Meta(description="comma-separated list of key, value and headers")] = field(
+        default="key,value,headers", name="in"
+    )
+    partition: Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="default: all partitions")] | None = None
+    offset: Annotated[str, Meta(description="where to begin, as in reading records")] = "earliest"
+    until: Annotated[
+        int, Meta(ge=0, le=2**63 - 1, description="the offset before which to stop; by default the current end")
+    ] = 2**63 - 1
+    matches_max: Annotated[int, Meta(ge=1, le=HTTP_SEARCH_MATCHES_MAX, description="maximum number of matches")] = 100
+    ignore_case: Annotated[bool, Meta(description="whether to ignore case")] = True
+
+
+class SearchProgress(Struct):
+    """The progress of a search: its offset in the current partition, and its totals."""
+
+    partition: int
+    offset: int
+    end_offset: int
+    scanned_records: int = 0
+    scanned_bytes: int = 0
+    undecoded_records: int = 0
+    """Records that could not be decoded (for example without their schema), and were searched as stored."""
+
+
+class SearchEnd(Struct, frozen=True):
+    """Why a search has ended, and its totals."""
+
+    reason: Literal["end", "matches_max", "stopping"]
+    matches: int
+    scanned_records: int
+    scanned_bytes: int
+    undecoded_records: int = 0
+
+
+class StreamQuery(DecodingQuery, frozen=True):
+    """Which records to stream, and at what rate."""
+
+    offset: Annotated[
+        str,
+        Meta(description="where to begin: a number, earliest, latest, -10 (the last ten), @<ms> or an ISO time"),
+    ] = "latest"
+    partition: Annotated[int, Meta(ge=0, description="default: all partitions")] | None = None
+    values: Annotated[Values, Meta(description="json gives values that are JSON as JSON")] = "text"
+    rate_max: (
+        Annotated[
+            int, Meta(ge=1, le=LIVE_RATE_MAX, description="maximum records per second; the rest is skipped evenly")
+        ]
+        | None
+    ) = None
+    after: Annotated[str, Meta(description="the id of the event to continue after, as Last-Event-ID")] | None = None
+
+
+READ_RECORDS = Call("GET", "/topics/{topic}/records", query=ReadQuery, answer=RecordsAnswer)
+DOWNLOAD_RECORD: Call[None] = Call("GET", "/topics/{topic}/records/{offset}", query=DownloadQuery)
+READ_KEY = Call("GET", "/topics/{topic}/keys/{key}", query=KeyQuery, answer=RecordAnswer)
+SHOW_PARTITIONER = Call("GET", "/topics/{topic}/partitioner", answer=PartitionerAnswer)
+SEARCH_RECORDS: Call[None] = Call("GET", "/topics/{topic}/search", query=SearchQuery)
+STREAM_RECORDS: Call[None] = Call("GET", "/topics/{topic}/stream", query=StreamQuery)

@@ -1,0 +1,92 @@
+"""The calls with which a worker takes jobs and acknowledges them."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from logmq.limits import (
+    HTTP_READ_TIME_MAX_MS,
+    JOB_DELAY_MAX_MS,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOBS_TAKEN_MAX,
+    JOBS_TAKEN_SIZE,
+    MIB,
+    WORKER_NAME_SIZE_MAX,
+)
+from logmq.wire.http.call import Call
+from logmq.wire.http.queues import QUEUE_PATH
+from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
+
+LockTime = Annotated[int, Meta(ge=JOB_LOCK_MIN_MS, le=JOB_LOCK_MAX_MS, description="how long the lock lasts")]
+
+
+class TakeQuery(DecodingQuery, frozen=True):
+    """How many jobs to take, and for how long."""
+
+    count: Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX, description="maximum number of jobs")] = 1
+    timeout_ms: Annotated[
+        int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait for a job")
+    ] = 0
+    lock_ms: LockTime | None = None
+    worker: (
+        Annotated[str, Meta(min_length=1, max_length=WORKER_NAME_SIZE_MAX, description="shown beside its running jobs")]
+        | None
+    ) = None
+    bytes_max: Annotated[
+        int, Meta(ge=1, le=JOBS_TAKEN_SIZE, description="approximate size limit; at least one job is returned")
+    ] = MIB
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+
+
+class TakenJob(Struct, frozen=True):
+    """A job that the worker holds for `lock_ms`. It needs the `receipt` to acknowledge it. The first attempt is 1."""
+
+    id: str
+    receipt: str
+    attempt: int
+    attempts_max: int
+    lock_ms: int
+    record: RecordAnswer
+
+
+class TakenJobs(Struct, frozen=True):
+    """The jobs that were taken; none if the time ran out."""
+
+    jobs: list[TakenJob]
+
+
+class Receipts(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The `receipt` of one job, or the `receipts` of several."""
+
+    receipt: str | None = None
+    receipts: Annotated[list[str], Meta(max_length=JOBS_TAKEN_MAX)] | None = None
+
+
+class Rejection(Receipts, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, and what went wrong."""
+
+    reason: str = ""
+
+
+class Retry(Rejection, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, what went wrong, and when to try again."""
+
+    delay_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="instead of the group's back-off")] | None = (
+        None
+    )
+
+
+class Extension(Receipts, frozen=True):
+    """The `receipt` of one job or the `receipts` of several, and a new lock time if it should change."""
+
+    lock_ms: LockTime | None = None
+
+
+TAKE_JOBS = Call("POST", f"{QUEUE_PATH}/take", query=TakeQuery, answer=TakenJobs)
+FINISH_JOBS: Call[None] = Call("POST", f"{QUEUE_PATH}/done", body=Receipts)
+FAIL_JOBS: Call[None] = Call("POST", f"{QUEUE_PATH}/retry", body=Retry)
+REJECT_JOBS: Call[None] = Call("POST", f"{QUEUE_PATH}/reject", body=Rejection)
+EXTEND_LOCKS: Call[None] = Call("POST", f"{QUEUE_PATH}/extend", body=Extension)

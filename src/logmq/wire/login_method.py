@@ -1,0 +1,15 @@
+"""The ways in which a client can log in."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class Method(StrEnum):
+    """How a client logged in."""
+
+    CERTIFICATE = "certificate"
+    PASSWORD = "password"
+    SCRAM = "scram"
+    TOKEN = "token"
+    COOKIE = "cookie"

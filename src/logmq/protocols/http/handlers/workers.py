@@ -66,7 +66,7 @@ def _answer_value(taken: Sequence[Taken]) -> Response:
         return Response(status_code=204)
     one = taken[0]
     headers = {
-        "LogMQ-JobReceipt": str(JobReceipt(one.partition, one.offsets[0], one.token)),
+        "LogMQ-Receipt": str(JobReceipt(one.partition, one.offsets[0], one.token)),
         "LogMQ-Attempt": str(one.attempts[0]),
     }
     if (value := one.records()[0].value) is None:

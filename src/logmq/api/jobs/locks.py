@@ -59,6 +59,7 @@ class LockKeeper:
                 pause_s = interval_s
                 try:
                     await self._renew(links, worker, interval_s)
+                    await self._cluster.find_brokers()
                 except LogMQError as error:
                     if is_transient(error):
                         pause_s = min(interval_s, _RETRY_S)

@@ -1,6 +1,7 @@
 """Knows the brokers: which to ask first, which leads a partition, and which coordinates a group or a transaction.
 
-Each method makes one attempt. After a failure the next attempt goes to another broker.
+Each method makes one attempt. After a failure the next attempt goes to another broker. While a broker is silent,
+another one is asked whether it still belongs to the cluster (watchdog.py).
 """
 
 from __future__ import annotations
@@ -9,15 +10,18 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from logmq.api.kafka.link import Links
+from logmq.api.kafka.link import Links, connection_lost
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
 from logmq.api.kafka.retry import Retry, is_transient
+from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.clock import monotonic
 from logmq.errors import LogMQError, UnknownTopic
 
 GROUP, TRANSACTION = 0, 1
@@ -57,8 +61,12 @@ class ClusterClient:
 
     def __init__(self, seeds: Sequence[Address], timeout_s: float, connect: ConnectTimeout | None = None) -> None:
         self.timeout_s = timeout_s
-        self.links = Links()
+        self.watchdog = Watchdog(self._waits_in_vain)
+        self.links = Links(self.watchdog)
         """For requests that the broker answers without waiting for new messages."""
+        self._inquiries = Links(self.watchdog)
+        """For asking about silent brokers, which must not wait behind other requests."""
+        self._failed_inquiry_s: dict[Address, float] = {}
         self._seeds = seeds
         self._brokers: dict[int, Address] = {}
         self._current = seeds[0]
@@ -81,23 +89,52 @@ class ClusterClient:
 
     async def close(self) -> None:
         """Close all connections."""
+        await self.watchdog.close()
         self.links.close()
+        self._inquiries.close()
         while self._idle_http:
             await self._idle_http.pop()[1].close()
 
     async def layout(self, topic: str, timeout_s: float, *, create: bool = False) -> Layout:
         """A topic's partitions. With `create`, the broker creates a missing one if it may. Raises: UnknownTopic."""
         asked, answer = await self.ask_any(METADATA, {"topics": [{"name": topic}], "create": create}, timeout_s)
-        if len(answer.brokers) == 1:  # it was reached here, whatever name it has for itself behind a port mapping
-            self._brokers = {answer.brokers[0].id: asked}
-        else:
-            self._brokers = {one.id: replace(asked, host=one.host, port=one.port) for one in answer.brokers}
+        self._note_brokers(asked, answer)
         (found,) = answer.topics
         if found.code == Code.UNKNOWN_TOPIC_OR_PARTITION:
             raise ServerError("UNKNOWN_TOPIC", str(UnknownTopic(topic)))
         check(found.code, f"topic {topic!r}")
         partitions = sorted(found.partitions, key=lambda one: one.index)
         return Layout(found.id, [self._brokers.get(one.leader) for one in partitions], partitions[0].leader_epoch)
+
+    async def find_brokers(self) -> None:
+        """Look up the brokers unless they are known, so that there are others to turn to if one fails."""
+        if not self._brokers:
+            self._note_brokers(*await self.ask_any(METADATA, {"topics": [], "create": False}, SUSPICION_S))
+
+    def _note_brokers(self, asked: Address, metadata: Any) -> None:
+        """A single broker was reached at `asked`, whatever name it has for itself behind a port mapping."""
+        listed = _listed(asked, metadata)
+        self._brokers = dict.fromkeys(listed, asked) if len(listed) == 1 else listed
+
+    async def _waits_in_vain(self, waits: Sequence[Wait]) -> dict[Wait, str]:
+        """Ask the brokers in turn about silent ones, until one answers. Those that have failed at this come last."""
+        silent = {wait.address for wait in waits}
+        known = list(dict.fromkeys([*self._brokers.values(), *self._seeds]))
+        if len({*known, *silent}) == 1:
+            return {}
+        topics = [{"name": name} for name in {wait.partition[0] for wait in waits if wait.partition}]
+        failed_s = self._failed_inquiry_s = {one: self._failed_inquiry_s.get(one, -inf) for one in known}
+        for asked in sorted(known, key=lambda one: (failed_s[one], one in silent)):
+            try:
+                metadata = await self._inquiries.ask(asked, METADATA, {"topics": topics, "create": False}, SUSPICION_S)
+            except LogMQError:
+                failed_s[asked] = monotonic()
+                continue
+            self._note_brokers(asked, metadata)
+            if reasons := _reasons_to_give_up(waits, asked, metadata):
+                self._current = asked
+            return reasons
+        return {}
 
     async def coordinator(self, kind: int, key: str, timeout_s: float) -> Address:
         """The broker that coordinates a group or a transactional id."""
@@ -138,10 +175,8 @@ class ClusterClient:
                 await self._idle_http.pop()[1].close()
             link = self._idle_http.pop()[1] if self._idle_http else HttpLink(address, timeout_s)
             try:
-                async with asyncio.timeout(timeout_s):
+                async with self.watchdog.watching(address, timeout_s, partial(connection_lost, address)):
                     yield link
-            except TimeoutError:
-                raise ConnectionLost(f"{address} did not answer within {timeout_s:.3g} s") from None
             finally:
                 if len(self._idle_http) < _IDLE_HTTP_LINKS_MAX:
                     self._idle_http.append((address, link))
@@ -160,7 +195,9 @@ class ClusterClient:
             else:
                 self._reached()
             if is_transient(error) and self._current == address:
-                known = self._known()
+                members = list(self._brokers.values())
+                has_answered = isinstance(error, ServerError) and address in members
+                known = members if has_answered else self._known()  # a seed may have left the cluster
                 self._current = known[(known.index(address) + 1) % len(known)] if address in known else known[0]
             raise
         self._reached()
@@ -169,6 +206,31 @@ class ClusterClient:
         self._refused_s.clear()
         if self._connect.is_for_first_contact:
             self._connect.seconds = inf
+
+
+def _listed(asked: Address, metadata: Any) -> dict[int, Address]:
+    return {one.id: replace(asked, host=one.host, port=one.port) for one in metadata.brokers}
+
+
+def _reasons_to_give_up(waits: Sequence[Wait], asked: Address, metadata: Any) -> dict[Wait, str]:
+    """The waits that are in vain according to the metadata of one broker.
+
+    An address that is not listed may also be another name of a broker, or a load balancer. Giving it up costs one retry
+    if the client goes on with a listed address. So only an answer from such an address counts.
+    """
+    listed = _listed(asked, metadata)
+    if asked not in listed.values():
+        return {}
+    leaders: dict[object, Address | None] = {
+        (topic.name, one.index): listed.get(one.leader) for topic in metadata.topics for one in topic.partitions
+    }
+    reasons = {}
+    for wait in waits:
+        if wait.address not in listed.values():
+            reasons[wait] = "it does not answer, and the cluster does not list it"
+        elif leaders.get(wait.partition) not in {None, wait.address}:
+            reasons[wait] = "it does not answer, and another broker leads the partition now"
+    return reasons
 
 
 class CoordinatorClient:

@@ -67,7 +67,7 @@ class JobLinks:
     async def _ask(
         self, address: Address, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
     ) -> JobsResponse:
-        link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s)
+        link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s, self._cluster.watchdog)
         self._busy.add(link)
         try:
             response = _decoded(await _exchange(link, request, timeout_s, stop), address)
@@ -101,7 +101,7 @@ async def _exchange(
 ) -> bytes:
     def end_wait(_: object) -> None:
         with suppress(ConnectionLost):
-            link.post(TAKE_JOBS, 0, _NOTHING).cancel()
+            link.exchange(TAKE_JOBS, 0, _NOTHING, timeout_s).cancel()
 
     if stop is not None:
         stop.add_done_callback(end_wait)

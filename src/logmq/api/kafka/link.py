@@ -13,15 +13,18 @@ import struct
 from collections import deque
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Protocol, cast
 from weakref import WeakKeyDictionary
 
 from logmq.api.kafka.fields import after_tags
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
+from logmq.api.kafka.watchdog import Wait, Watchdog
 from logmq.client.address import Address, Login
-from logmq.client.errors import ClientError, ConnectionLost, ProtocolViolation
+from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.link import reached
+from logmq.clock import monotonic
 
 CLIENT_ID = "logmq-python"
 _HEAD = struct.Struct(">ihhih")
@@ -37,24 +40,45 @@ def process_name() -> str:
     return f"{socket.gethostname()}:{os.getpid()}"
 
 
+def connection_lost(address: Address, reason: str) -> ConnectionLost:
+    """The error for a connection that has ended or was given up."""
+    return ConnectionLost(f"the connection to {address} is lost: {reason}")
+
+
+class Receiver(Protocol):
+    """Takes the undecoded response to a request. A future is one."""
+
+    def done(self) -> bool:
+        """Whether the response is no longer wanted."""
+
+    def set_result(self, response: bytes, /) -> None:
+        """The response has arrived."""
+
+    def set_exception(self, error: ClientError, /) -> None:
+        """The connection has ended without a response."""
+
+
 class KafkaLink(asyncio.Protocol):
     """One connection."""
 
-    def __init__(self, address: Address, client_id: str) -> None:
+    def __init__(self, address: Address, client_id: str, watchdog: Watchdog) -> None:
         self._address = address
+        self._watchdog = watchdog
         self._client_id = client_id.encode()
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
-        self._waiting: deque[asyncio.Future[bytes]] = deque()
+        self._waiting: deque[tuple[Receiver, Wait]] = deque()
         self._sent_count = 0
         self.is_open = True
         self.has_answered = False
         """Whether the broker has answered any request."""
 
-    async def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
-        """The response to a request. Raises: ConnectionLost, also after `timeout_s`; ProtocolViolation."""
-        data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
+    async def ask(
+        self, api: RequestType, request: dict[str, Any], timeout_s: float, partition: tuple[str, int] | None = None
+    ) -> Any:
+        """The response to a request. Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation."""
+        data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s, partition)
         try:
             return api.response.read(data, after_tags(data, 0))[0]
         except (IndexError, struct.error):
@@ -71,26 +95,27 @@ class KafkaLink(asyncio.Protocol):
         """Close the connection; requests in flight get ConnectionLost."""
         self._lose("this program closed it")
 
-    async def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> bytes:
-        """The undecoded response to an encoded request. Raises: as `ask`."""
-        response = self.post(key, version, body)
-        timer = self._loop.call_later(timeout_s, self._lose, f"no answer within {timeout_s:.3g} s")
-        try:
-            return await response
-        finally:
-            timer.cancel()
+    def exchange(
+        self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None = None
+    ) -> asyncio.Future[bytes]:
+        """Send an encoded request. Cancelling the future drops its response. Raises: as `ask`."""
+        response: asyncio.Future[bytes] = self._loop.create_future()
+        self.post(key, version, body, timeout_s, partition, response)
+        return response
 
-    def post(self, key: int, version: int, body: bytes) -> asyncio.Future[bytes]:
-        """Send an encoded request. Cancelling the future drops its response. Raises: ConnectionLost."""
+    def post(
+        self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None, to: Receiver
+    ) -> None:
+        """Send an encoded request, perhaps for a `partition` that the broker leads. Raises: ConnectionLost."""
         if not self.is_open or self._transport is None or self._transport.is_closing():
             raise ConnectionLost(f"the connection to {self._address} is lost")
         name, correlation = self._client_id, self._sent_count & 0x7FFFFFFF
         size = _HEAD.size - _SIZE_SIZE + len(name) + len(body)
         self._transport.write(_HEAD.pack(size, key, version, correlation, len(name)) + name + body)
         self._sent_count += 1
-        response: asyncio.Future[bytes] = self._loop.create_future()
-        self._waiting.append(response)
-        return response
+        wait = Wait(self._address, monotonic(), timeout_s, self._lose, partition)
+        self._waiting.append((to, wait))
+        self._watchdog.watch(wait)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""
@@ -112,9 +137,10 @@ class KafkaLink(asyncio.Protocol):
             if len(received) < _SIZE_SIZE + size:
                 return
             self.has_answered = True
-            response = self._waiting.popleft()
-            if not response.done():
-                response.set_result(bytes(memoryview(received)[_RESPONSE_HEAD.size : _SIZE_SIZE + size]))
+            receiver, wait = self._waiting.popleft()
+            self._watchdog.forget(wait)
+            if not receiver.done():
+                receiver.set_result(bytes(memoryview(received)[_RESPONSE_HEAD.size : _SIZE_SIZE + size]))
             del received[: _SIZE_SIZE + size]
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -125,15 +151,16 @@ class KafkaLink(asyncio.Protocol):
         return ProtocolViolation(f"the server at {self._address} does not speak Kafka's protocol")
 
     def _lose(self, reason: str) -> None:
-        self._end(ConnectionLost(f"the connection to {self._address} is lost: {reason}"))
+        self._end(connection_lost(self._address, reason))
 
     def _end(self, error: ClientError) -> None:
         self.is_open = False
         _SOCKETS.pop(self, None)
         while self._waiting:
-            response = self._waiting.popleft()
-            if not response.done():
-                response.set_exception(error)
+            receiver, wait = self._waiting.popleft()
+            self._watchdog.forget(wait)
+            if not receiver.done():
+                receiver.set_exception(error)
         if self._transport is not None:
             self._transport.abort()
 
@@ -158,15 +185,16 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_release_sockets)
 
 
-async def open_link(address: Address, client_id: str, timeout_s: float) -> KafkaLink:
+async def open_link(address: Address, client_id: str, timeout_s: float, watchdog: Watchdog) -> KafkaLink:
     """Connect, and log in if `address` has a login. Raises: CannotConnect, and as `KafkaLink.log_in`."""
     loop = asyncio.get_running_loop()
-    new_link = partial(KafkaLink, address, client_id)
-    _, link = await reached(
-        address,
-        min(timeout_s, _CONNECT_TIMEOUT_S),
-        lambda context: loop.create_connection(new_link, address.host, address.port, ssl=context),
-    )
+    new_link = partial(KafkaLink, address, client_id, watchdog)
+    async with watchdog.watching(address, inf, partial(CannotConnect, str(address))):
+        _, link = await reached(
+            address,
+            min(timeout_s, _CONNECT_TIMEOUT_S),
+            lambda context: loop.create_connection(new_link, address.host, address.port, ssl=context),
+        )
     if address.login is not None:
         try:
             await link.log_in(address.login, timeout_s)
@@ -179,7 +207,8 @@ async def open_link(address: Address, client_id: str, timeout_s: float) -> Kafka
 class Links:
     """One connection to each broker, opened when it is needed."""
 
-    def __init__(self, client_id: str = CLIENT_ID) -> None:
+    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID) -> None:
+        self._watchdog = watchdog
         self._client_id = client_id
         self._open: dict[Address, KafkaLink] = {}
         self._opening: dict[Address, asyncio.Lock] = {}
@@ -193,7 +222,7 @@ class Links:
             async with asyncio.timeout(timeout_s), self._opening.setdefault(address, asyncio.Lock()):
                 link = self._open.get(address)
                 if link is None or not link.is_open:
-                    link = self._open[address] = await open_link(address, self._client_id, timeout_s)
+                    link = self._open[address] = await open_link(address, self._client_id, timeout_s, self._watchdog)
                 return link
         except TimeoutError:
             raise ConnectionLost(f"{address} did not answer within {timeout_s:.3g} s") from None

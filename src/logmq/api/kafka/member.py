@@ -31,7 +31,8 @@ class GroupMemberClient:
     def __init__(
         self, cluster: ClusterClient, group: str, topic: str, on_change: Callable[[], None], client_id: str = ""
     ) -> None:
-        self._links = Links(client_id or process_name())  # heartbeats must not wait behind other requests
+        self._links = Links(cluster.watchdog, client_id or process_name())
+        """Its own, since heartbeats must not wait behind other requests."""
         self._coordinator = CoordinatorClient(cluster, self._links, GROUP, group)
         self._group = group
         self._topic = topic

@@ -18,7 +18,8 @@ T = TypeVar("T")
 
 _log = logger("logmq.client")
 
-_FIRST_PAUSE_S, _PAUSE_MAX_S = 0.02, 1.0
+_FIRST_PAUSE_S, _PAUSE_MAX_S = 0.02, 0.25
+"""The longest pause is what a client adds to a failover or a restart."""
 _ATTEMPT_S = 10.0
 """How long a broker may be silent before another attempt is made; a third of the timeout if that is longer."""
 ATTEMPT_MIN_S = 0.5

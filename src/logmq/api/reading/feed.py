@@ -93,7 +93,7 @@ class RecordFeed:
         self.plan = plan
         self._cluster = cluster
         self._open_feeds = open_feeds
-        self._links = Links()
+        self._links = Links(cluster.watchdog)
         self._tasks = Tasks()
         self._changes = Changes()
         self._layout: Layout | None = None
@@ -366,7 +366,8 @@ class RecordFeed:
         retry = self._retry(f"read {self.plan.topic}")
         try:
             # A fetch that waits for new messages holds up its connection, also after it was cancelled.
-            with closing(Links()) if self.plan.until is None else nullcontext(self._links) as links:
+            is_endless = self.plan.until is None
+            with closing(Links(self._cluster.watchdog)) if is_endless else nullcontext(self._links) as links:
                 own = frozenset(cursors)
                 for turn in count():
                     await self._changes.until(lambda: own.isdisjoint(self._ready))

@@ -360,7 +360,7 @@ class Sender:
             "topics": [{"name": topic, "partitions": partitions} for topic, partitions in topics.items()],
         }
         try:
-            answer = await link.ask(PRODUCE, request, timeout_s)
+            answer = await link.ask(PRODUCE, request, timeout_s, (first.route.topic, first.partition))
         except BaseException:
             for lane in sent.values():
                 _retry_of(lane).in_doubt = True

@@ -7,18 +7,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from msgspec import UNSET
+
 from logmq.cli.details import count_cell
 from logmq.cli.terminal import Cell, visible_text
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
-from logmq.client.listings import (
-    BrokerCounters,
-    ListedGroup,
-    ListedTopic,
-    broker_counters,
-    listed_groups,
-    listed_topics,
-)
+from logmq.client.listings import listed_groups, listed_topics, needing_http
+from logmq.wire.http.broker import SHOW_STATISTICS, StatisticsAnswer
+from logmq.wire.http.groups import GroupLine
+from logmq.wire.http.topics import TopicLine
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -31,22 +29,23 @@ class Sample(NamedTuple):
     """The counters at one moment. Only users who may describe the cluster see the broker's counters."""
 
     at_s: float
-    broker: BrokerCounters | None
-    topics: Mapping[str, ListedTopic]
-    groups: Mapping[str, ListedGroup]
+    broker: StatisticsAnswer | None
+    topics: Mapping[str, TopicLine]
+    groups: Mapping[str, GroupLine]
 
 
 async def take_sample(link: HttpLink) -> Sample:
     """Read the broker's counters, topics and groups. Raises: NoListing, ServerError, CannotConnect, ConnectionLost."""
     try:
-        broker = await broker_counters(link)
+        with needing_http():
+            broker = await link.call(SHOW_STATISTICS())
     except ServerError as error:
         if error.code != "NOT_AUTHORIZED":
             raise
         broker = None
     at_s = time.monotonic()
     topics = {topic.name: topic for topic in await listed_topics(link)}
-    return Sample(at_s, broker, topics, {group.name: group for group in await listed_groups(link)})
+    return Sample(at_s, broker, topics, {line.group: line for line in await listed_groups(link)})
 
 
 class BrokerRates(NamedTuple):
@@ -101,43 +100,47 @@ def rates(before: Sample, now: Sample) -> SampleRates:
         now.broker.connections["total"] if now.broker else 0,
         now.broker.disk_free_bytes if now.broker else -1,
         [_topic_rates(before.topics.get(topic.name, topic), topic, seconds) for topic in now.topics.values()],
-        [_group_rates(before.groups.get(group.name, group), group, seconds) for group in now.groups.values()],
+        [_group_rates(before.groups.get(name, line), line, seconds) for name, line in now.groups.items()],
     )
 
 
-def _broker_rates(before: BrokerCounters | None, now: BrokerCounters | None, seconds: float) -> BrokerRates | None:
+def _broker_rates(before: StatisticsAnswer | None, now: StatisticsAnswer | None, seconds: float) -> BrokerRates | None:
     if before is None or now is None:
         return None
     pairs = zip(_counters(before), _counters(now), strict=True)
     return BrokerRates(*[max(0, after - earlier) / seconds for earlier, after in pairs])
 
 
-def _counters(broker: BrokerCounters) -> tuple[int, ...]:
+def _counters(broker: StatisticsAnswer) -> tuple[int, ...]:
     """In the order of `BrokerRates`."""
     requests = sum(broker.requests.values())
     return broker.appended_records, broker.appended_bytes, broker.read_bytes, requests, broker.errors
 
 
-def _topic_rates(before: ListedTopic, now: ListedTopic, seconds: float) -> TopicRates:
+def _topic_rates(before: TopicLine, now: TopicLine, seconds: float) -> TopicRates:
     messages_in = None
     if now.appended_records is not None and before.appended_records is not None:
         messages_in = max(0, now.appended_records - before.appended_records) / seconds
     bytes_in = max(0, now.appended_bytes - before.appended_bytes) / seconds
-    return TopicRates(now.name, messages_in, bytes_in, now.records, now.size_bytes, now.record_count_exact)
+    return TopicRates(now.name, messages_in, bytes_in, now.record_count, now.size_bytes, now.record_count_exact)
 
 
-def _group_rates(before: ListedGroup, now: ListedGroup, seconds: float) -> GroupRates:
-    if now.jobs is not None:  # jobs that are delayed or running are not behind
-        growth = _growth((before.jobs or now.jobs).ready, now.jobs.ready, seconds)
-        return GroupRates(now.name, "Queue", now.jobs.workers, now.jobs.ready, growth, lag_exact=now.lag_records_exact)
+def _group_rates(before: GroupLine, now: GroupLine, seconds: float) -> GroupRates:
+    if now.jobs is not UNSET:  # jobs that are delayed or running are not behind
+        growth = _growth((now.jobs if before.jobs is UNSET else before.jobs).ready, now.jobs.ready, seconds)
+        return GroupRates(
+            now.group, "Queue", now.jobs.worker_count, now.jobs.ready, growth, lag_exact=now.lag_records_exact
+        )
     lag, is_comparable = _lag_in_messages(now), before.lag_records_exact == now.lag_records_exact
     growth = _growth(_lag_in_messages(before), lag, seconds) if is_comparable else None
     growth_bytes = _growth(before.lag_bytes, now.lag_bytes, seconds)
-    return GroupRates(now.name, now.state, now.members, lag, growth, now.lag_bytes, growth_bytes, now.lag_records_exact)
+    return GroupRates(
+        now.group, now.state, now.member_count, lag, growth, now.lag_bytes, growth_bytes, now.lag_records_exact
+    )
 
 
-def _lag_in_messages(group: ListedGroup) -> int | None:
-    """Brokers of earlier versions report only `lag`."""
+def _lag_in_messages(group: GroupLine) -> int | None:
+    """The lag in messages. Older brokers report only `lag`."""
     return group.lag if group.lag_records is None and group.lag_bytes is None else group.lag_records
 
 
@@ -183,13 +186,12 @@ def topic_rows(rates: SampleRates, order: str) -> list[tuple[Cell, ...]]:
 def group_rows(rates: SampleRates, order: str) -> list[tuple[Cell, ...]]:
     """A row for each group under `GROUP_HEADERS`."""
     groups = sorted(rates.groups, key=lambda group: group.name)
-    return [
-        (
-            *(one.name, one.state, one.members),
-            *(count_cell(one.lag, exact=one.lag_exact), _whole(one.growth), one.lag_bytes, _whole(one.growth_bytes)),
-        )
-        for one in (groups if order == "n" else _furthest_behind(groups))
-    ]
+    return list(map(_group_row, groups if order == "n" else _furthest_behind(groups)))
+
+
+def _group_row(group: GroupRates) -> tuple[Cell, ...]:
+    lag, growth = count_cell(group.lag, exact=group.lag_exact), _whole(group.growth)
+    return group.name, group.state, group.members, lag, growth, group.lag_bytes, _whole(group.growth_bytes)
 
 
 def _furthest_behind(groups: Sequence[GroupRates]) -> Iterable[GroupRates]:

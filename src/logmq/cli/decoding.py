@@ -13,8 +13,9 @@ from logmq.cli.messages import Messages, RawRecord, header_pairs, keys, values
 from logmq.cli.source import HttpRecord
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.records import Decoded, can_decode
+from logmq.client.records import can_decode
 from logmq.client.replies import Message
+from logmq.wire.http.records import DecodedAnswer
 
 if TYPE_CHECKING:
     from logmq.config.payload_encoding import PayloadEncoding
@@ -48,7 +49,7 @@ class Decoding:
                 self._report(message.offset, decoded.key_problem or decoded.value_problem)
         return [_readable(message, decoded) for message, decoded in zip(messages, found, strict=True)]
 
-    async def _decode_locally(self, decoder: Decoder, messages: Messages) -> list[Decoded | None]:
+    async def _decode_locally(self, decoder: Decoder, messages: Messages) -> list[DecodedAnswer | None]:
         from logmq.config.payload_encoding import PayloadEncoding  # noqa: PLC0415 - only for --schema and --registry
         from logmq.records.records import BatchRecord as StoredRecord  # noqa: PLC0415
 
@@ -58,7 +59,14 @@ class Decoding:
         ]
         auto = PayloadEncoding("auto")
         return [
-            Decoded(key.value, value.value, key.encoding, value.encoding, key.problem, value.problem)
+            DecodedAnswer(
+                key.value,
+                value.value,
+                key.encoding,
+                value.encoding,
+                key_problem=key.problem,
+                value_problem=value.problem,
+            )
             for key, value in await decoder.decode(stored, auto, self._encoding or auto)
         ]
 
@@ -68,7 +76,7 @@ class Decoding:
             click.echo(f"offset {offset} is printed as it is stored: {problem}", err=True)
 
 
-def _readable(message: Message | RawRecord, decoded: Decoded | None) -> Message | RawRecord:
+def _readable(message: Message | RawRecord, decoded: DecodedAnswer | None) -> Message | RawRecord:
     if isinstance(message, HttpRecord) and message.is_plain:
         message = Message(message.offset, message.value or b"")
     if decoded is None:

@@ -1,6 +1,6 @@
 """What `topic describe` and `group describe` fetch over HTTP: counts, lag in messages or bytes, and open transactions.
 
-The text protocol does not provide these, so they are missing on a port without HTTP, and with earlier brokers.
+The text protocol does not provide these, so they are missing on a port without HTTP, and with older brokers.
 """
 
 from __future__ import annotations
@@ -8,113 +8,32 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 from typing import TypeVar
-from urllib.parse import quote
 
 import click
-import msgspec
+from msgspec import Raw
 
-from logmq.cli.interrupts import run
+from logmq.cli.http_calls import call
 from logmq.cli.terminal import print_table
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.http_link import HttpLink
-from logmq.client.listings import NoListing, ask_http
+from logmq.client.listings import NoListing
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.topics import OpenTransactionAnswer
 
 T = TypeVar("T")
 
 _YEAR_10000_MS = 253_402_214_400_000
 
 
-class TransactionDetails(msgspec.Struct, frozen=True):
-    """A transaction that holds back the readers of a partition."""
-
-    topic: str
-    partition: int
-    first_offset: int
-    producer_id: int
-    transactional_id: str | None
-    began_ms: int | None
-    age_ms: int | None
-    timeout_ms: int | None
-
-
-class PartitionDetails(msgspec.Struct, frozen=True):
-    """A partition of a topic."""
-
-    partition: int
-    log_start_offset: int
-    last_stable_offset: int
-    log_end_offset: int
-    size_bytes: int
-    segment_count: int
-    record_count: int | None
-    record_count_exact: bool
-
-
-class TopicDetails(msgspec.Struct, frozen=True):
-    """A topic."""
-
-    compacted: bool | None
-    partitions: list[PartitionDetails]
-    open_transactions: list[TransactionDetails]
-
-
-class OffsetDetails(msgspec.Struct, frozen=True):
-    """A group's position in a partition; `offset` and `lag` are None if it has not committed one."""
-
-    topic: str
-    partition: int
-    offset: int | None
-    last_stable_offset: int
-    log_end_offset: int
-    lag: int | None
-    lag_records: int | None
-    lag_records_exact: bool
-    lag_bytes: int | None
-
-
-class GroupDetails(msgspec.Struct, frozen=True):
-    """A group."""
-
-    offsets: list[OffsetDetails]
-    lag_records: int | None
-    lag_records_exact: bool
-    lag_bytes: int | None
-    open_transactions: list[TransactionDetails]
-    damage: str | None
-    type: str = ""
-
-    @property
-    def has_queues(self) -> bool:
-        """Whether it works on queues instead of reading logs."""
-        return self.type == "share"
-
-
-def topic_details(server: Address, name: str) -> TopicDetails | None:
-    """The details, or None if the broker does not provide them. Raises: ClientError."""
-    return _details(server, f"/topics/{name}", TopicDetails)
-
-
-def group_details(server: Address, name: str) -> GroupDetails | None:
-    """The details, or None if the broker does not provide them. Raises: ClientError."""
-    return _details(server, f"/groups/{quote(name, safe='')}", GroupDetails)
-
-
-def _details(server: Address, path: str, kind: type[T]) -> T | None:
+def details_of(server: Address, describe: HttpRequest[T]) -> T | None:
+    """Describe a topic or a group over HTTP; None if the broker does not provide the details. Raises: ClientError."""
     try:
-        return msgspec.json.decode(request(server, path), type=kind)
-    except (NoListing, msgspec.ValidationError):  # an earlier broker's answer lacks fields
+        document = call(server, describe.with_answer(Raw))
+    except NoListing:
         return None
-
-
-def request(server: Address, path: str, method: str = "GET", body: bytes = b"") -> bytes:
-    """Send one HTTP request and return the response body. Raises: NoListing: the port has no HTTP; ClientError."""
-
-    async def ask() -> bytes:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-            return await ask_http(link, path, method, body)
-
-    return run(ask())
+    if describe.answer is None or "open_transactions" not in decode_answer(document, dict[str, Raw]):
+        return None  # the counts were added together with this field
+    return decode_answer(document, describe.answer)
 
 
 # -- output ------------------------------------------------------------------------------------------------------------
@@ -135,12 +54,12 @@ def count_cell(count: int | None, *, exact: bool) -> int | None:
     return count if count is None or exact else _AtMost(count)
 
 
-def end_header(transactions: Sequence[TransactionDetails]) -> str:
+def end_header(transactions: Sequence[OpenTransactionAnswer]) -> str:
     """The name of the offset at which readers stop."""
     return "LAST STABLE OFFSET" if transactions else "HIGH WATERMARK"
 
 
-def print_transactions(transactions: Sequence[TransactionDetails]) -> None:
+def print_transactions(transactions: Sequence[OpenTransactionAnswer]) -> None:
     """Print the open transactions, if there are any."""
     if not transactions:
         return
@@ -156,7 +75,7 @@ def print_transactions(transactions: Sequence[TransactionDetails]) -> None:
         click.echo("\nNo coordinator answered for some of them, so SINCE is the time of their first message.")
 
 
-def _since(transaction: TransactionDetails) -> tuple[str, str]:
+def _since(transaction: OpenTransactionAnswer) -> tuple[str, str]:
     """The local time at which it began, and its age."""
     began_ms, age_ms = transaction.began_ms, transaction.age_ms
     if began_ms is None or age_ms is None or began_ms >= _YEAR_10000_MS:

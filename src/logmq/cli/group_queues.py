@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
-from urllib.parse import quote, urlencode
 
 import click
-import msgspec
 
 from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.details import local_time, request
+from logmq.cli.details import local_time
+from logmq.cli.http_calls import call, over_http
 from logmq.cli.options import CountParameter, NameAndValue, OutputFormat, ask_to_delete, format_option, yes_option
-from logmq.cli.terminal import Cell, print_table, text_of, visible_text
-from logmq.client import records
+from logmq.cli.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
-from logmq.limits import JOBS_LISTED_MAX
+from logmq.client.http_link import HttpLink
+from logmq.client.listings import listed_jobs, needing_http
+from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
+from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobAnswer, JobsToCancel, JobsToRetry, QueueAnswer
+from logmq.wire.http.records import RecordAnswer, bytes_of
+from logmq.wire.jobs import JobState
 
 STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40
@@ -26,53 +28,29 @@ group_argument = click.argument("name", metavar="GROUP", help="The group's name.
 _ids_argument = click.argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jobs, such as 0-17.")
 
 
-def group_path(name: str) -> str:
-    """The URL path of a group."""
-    return f"/groups/{quote(name, safe='')}"
-
-
-def print_json(document: object) -> None:
-    """Print a JSON document."""
-    click.echo(json.dumps(document, indent=2))
-
-
-def _ask(server: Address, path: str, method: str = "GET", body: object = None) -> Any:
-    return json.loads(request(server, path, method, b"" if body is None else json.dumps(body).encode()))
-
-
 # -- describing --------------------------------------------------------------------------------------------------------
 
 
-def queues_of(server: Address, name: str) -> list[dict[str, Any]]:
-    """The queues of a group, as the HTTP API describes them."""
-    return list(_ask(server, f"{group_path(name)}/queues")["queues"])
-
-
-def print_queues(queues: Sequence[Mapping[str, Any]]) -> None:
+def print_queues(queues: Sequence[QueueAnswer]) -> None:
     """Print the counts of some queues, their workers and their problems."""
-    print_table(
-        ["TOPIC", *map(str.upper, STATES), "READY SINCE", "NEXT DUE"],
-        [
-            [one["topic"], *map(one.get, STATES), local_time(one["oldest_ready_ms"]), local_time(one["next_due_ms"])]
-            for one in queues
-        ],
-    )
+    print_table(["TOPIC", *map(str.upper, STATES), "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
     workers = [
-        [worker["name"], queue["topic"], worker["running"], local_time(worker["since_ms"])]
+        (worker.name, queue.topic, worker.running, local_time(worker.since_ms))
         for queue in queues
-        for worker in queue["workers"]
+        for worker in queue.workers
     ]
     if workers:
         click.echo()
         print_table(["WORKER", "TOPIC", "RUNNING", "SINCE"], workers)
-    notes = [f"dead letters are in {one['dead_letter_topic']}" for one in queues if _has_dead_letters(one)]
-    notes += [f"problem in {one['topic']}: {problem}" for one in queues for problem in one["problems"]]
+    notes = [f"dead letters are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
+    notes += [f"problem in {one.topic}: {problem}" for one in queues for problem in one.problems]
     if notes:
         click.echo(visible_text("\n".join(["", *notes])))
 
 
-def _has_dead_letters(queue: Mapping[str, Any]) -> bool:
-    return bool(queue["dead"] and queue["dead_letter_topic"])
+def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
+    since, due = local_time(queue.oldest_ready_ms), local_time(queue.next_due_ms)
+    return queue.topic, queue.ready, queue.delayed, queue.running, queue.dead, since, due
 
 
 # -- jobs --------------------------------------------------------------------------------------------------------------
@@ -90,8 +68,14 @@ def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Add
 
     TIME is when a job became ready, is due, started or died. The JSON format has the whole messages.
     """
-    path = f"{group_path(name)}/queues/{topic}/jobs"
-    pages = {state: _listed(server, path, state, limit) for state in dict.fromkeys(states or STATES)}
+    kind: type[list[Any]] = list[dict[str, Any]] if output is OutputFormat.JSON else list[JobAnswer]
+
+    async def listed(link: HttpLink) -> dict[str, tuple[list[Any], bool]]:
+        chosen = dict.fromkeys(states or STATES)
+        return {state: await listed_jobs(link, name, topic, JobState(state), limit, kind) for state in chosen}
+
+    with needing_http():
+        pages = over_http(server, listed)
     found = [job for page, _ in pages.values() for job in page]
     if output is OutputFormat.JSON:
         print_json(found)
@@ -103,35 +87,24 @@ def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Add
         click.echo(f"... there are more {' and '.join(cut)} jobs; raise --limit to see them", err=True)
 
 
-def _listed(server: Address, path: str, state: str, limit: int) -> tuple[list[dict[str, Any]], bool]:
-    """The first jobs in a state, and whether there are more."""
-    found: list[dict[str, Any]] = []
-    after: str | None = ""
-    while after is not None and len(found) < limit:
-        query = {"state": state, "after": after, "limit": min(JOBS_LISTED_MAX, limit - len(found))}
-        page = _ask(server, f"{path}?{urlencode(query)}")
-        found, after = found + page["jobs"], page["next"]
-    return found, after is not None
-
-
-def _print_jobs(found: Sequence[Mapping[str, Any]]) -> None:
+def _print_jobs(found: Sequence[JobAnswer]) -> None:
     columns: dict[str, list[Cell]] = {
-        "ID": [job["id"] for job in found],
-        "STATE": [job["state"] for job in found],
-        "ATTEMPTS": [job["attempts"] for job in found],
-        "TIME": [local_time(job["time_ms"]) for job in found],
-        "WORKER": [job["worker"] or "-" for job in found],
-        "VALUE": [_one_line(_value_of(job["record"]), _PREVIEW_SIZE) for job in found],
-        "ERROR": [_one_line(job["error"] or "-", _ERROR_SIZE) for job in found],
+        "ID": [job.id for job in found],
+        "STATE": [job.state for job in found],
+        "ATTEMPTS": [job.attempts for job in found],
+        "TIME": [local_time(job.time_ms) for job in found],
+        "WORKER": [job.worker or "-" for job in found],
+        "VALUE": [_one_line(_value_of(job.record), _PREVIEW_SIZE) for job in found],
+        "ERROR": [_one_line(job.error or "-", _ERROR_SIZE) for job in found],
     }
     shown = {header: cells for header, cells in columns.items() if set(cells) != {"-"}}
     print_table(list(shown), list(zip(*shown.values(), strict=True)))
 
 
-def _value_of(record: object) -> str:
+def _value_of(record: RecordAnswer | None) -> str:
     if record is None:
         return "(deleted)"
-    value = records.bytes_of(msgspec.convert(record, records.Record).value)
+    value = bytes_of(record.value)
     return "(null)" if value is None else text_of(value)
 
 
@@ -153,7 +126,7 @@ def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], 
 
     A dead job starts again with its first attempt. Other groups are not affected.
     """
-    count = _change_jobs(server, name, topic, "retry", _selection(ids, states))
+    count = call(server, RETRY_JOBS(JobsToRetry(*_selection(ids, states)), group=name, topic=topic)).count
     click.echo(f"{_jobs(count)} made ready", err=True)
 
 
@@ -175,20 +148,17 @@ def cancel(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...],
 
     Their messages stay in the topic, and other groups are not affected.
     """
-    selection = _selection(ids, states)
+    request = CANCEL_JOBS(JobsToCancel(*_selection(ids, states)), group=name, topic=topic)
     if states and not yes:
         ask_to_delete(f"all {' and '.join(states)} jobs of group {name} in {topic}")
-    click.echo(f"{_jobs(_change_jobs(server, name, topic, 'cancel', selection))} cancelled", err=True)
+    click.echo(f"{_jobs(call(server, request).count)} cancelled", err=True)
 
 
-def _selection(ids: Sequence[str], states: Sequence[str]) -> dict[str, Sequence[str]]:
+def _selection(ids: Sequence[str], states: Sequence[str]) -> tuple[list[str] | None, list[Any] | None]:
+    """The `ids` and `states` of a request, of which exactly one is given. Raises: UsageError."""
     if bool(ids) == bool(states):
         raise click.UsageError("name either some jobs, such as 0-17, or all in a state, such as --all dead")
-    return {"ids": ids} if ids else {"states": states}
-
-
-def _change_jobs(server: Address, name: str, topic: str, action: str, selection: object) -> int:
-    return int(_ask(server, f"{group_path(name)}/queues/{topic}/jobs/{action}", "POST", selection)["count"])
+    return list(ids) or None, list(states) or None
 
 
 def _jobs(count: int) -> str:
@@ -222,10 +192,13 @@ def settings(
     if both := sorted(changed.keys() & resets):
         raise click.UsageError(f"{both[0]} cannot be both set and reset")
     changed |= dict.fromkeys(resets)
-    path = f"{group_path(name)}/settings"
-    found = (_ask(server, path, "PATCH", {"settings": changed}) if changed else _ask(server, path))["settings"]
-    if output is OutputFormat.JSON:
-        print_json(found)
+    if changed:
+        request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
     else:
-        rows = [[one["name"], one["value"], one["source"]] for one in found if one["name"] in changed or not changed]
+        request = LIST_GROUP_SETTINGS(group=name)
+    if output is OutputFormat.JSON:
+        print_json(call(server, request.with_answer(dict))["settings"])
+    else:
+        found = call(server, request).settings
+        rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
         print_table(["SETTING", "VALUE", "SOURCE"], rows)

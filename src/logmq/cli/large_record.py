@@ -8,13 +8,12 @@ from logmq.api.client import Client
 from logmq.api.record import time_of
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
-from logmq.client.records import Place
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.new_records import contents_of
-from logmq.wire.http.producing import NewRecord
+from logmq.wire.http.producing import NewRecord, Placed
 
 
-def store_large_record(server: Address, topic: str, record: object) -> Place:
+def store_large_record(server: Address, topic: str, record: object) -> Placed:
     """Store a record that has the fields of docs/http.md, durably. Raises: ServerError, ClientError."""
     try:
         (content,) = contents_of([msgspec.json.decode(msgspec.json.encode(record), type=NewRecord)])
@@ -28,4 +27,4 @@ def store_large_record(server: Address, topic: str, record: object) -> Place:
             timestamp=None if content.timestamp_ms is None else time_of(content.timestamp_ms),
             partition=content.partition,
         )
-    return Place(receipt.partition, receipt.offset)
+    return Placed(receipt.partition, receipt.offset)

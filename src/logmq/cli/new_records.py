@@ -24,8 +24,9 @@ from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
-from logmq.client.records import Place, partition_count, produce_records
+from logmq.client.records import partition_count, produce_records
 from logmq.records.json_input import seconds_warning, syntax_problem
+from logmq.wire.http.producing import Placed
 
 T = TypeVar("T")
 Fields = dict[str, object]
@@ -256,7 +257,7 @@ class RecordSender:
         self._runner.run(self._link.close())
         self._runner.close()
 
-    def send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Place]:
+    def send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Placed]:
         """Store the lines with these numbers durably, in order; returns their places.
 
         Raises: SystemExit, after an explanation.
@@ -265,13 +266,13 @@ class RecordSender:
             separator = self._recipe.key_separator
             kept = [bool(line.strip()) or (separator is not None and separator in line) for line in lines]
             numbers, lines = list(compress(numbers, kept)), list(compress(lines, kept))
-        places: list[Place] = []
+        places: list[Placed] = []
         while (start := len(places)) < len(lines):
             end = start + (1 if self._maker is None and self._recipe.spreads else _COUNT_MAX)
             places += self._send(numbers[start:end], lines[start:end])
         return places
 
-    def _send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Place]:
+    def _send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Placed]:
         maker = self._maker or self._new_maker()
         try:
             records = maker.records_of(lines)
@@ -283,7 +284,7 @@ class RecordSender:
             click.echo(f"logmq: warning: {maker.warning}", err=True)
         return places
 
-    def _store(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Place]:
+    def _store(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Placed]:
         try:
             places = self._runner.run(produce_records(self._link, self._topic, records))
         except RequestRefused as error:
@@ -300,7 +301,7 @@ class RecordSender:
         self._has_stored = True
         return places
 
-    def _store_in_parts(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Place]:
+    def _store_in_parts(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Placed]:
         """Store records that are too large for one request."""
         if half := len(records) // 2:
             return self._store(numbers[:half], records[:half]) + self._store(numbers[half:], records[half:])

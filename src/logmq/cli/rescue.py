@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import AsyncExitStack
 
 import click
-import msgspec
 
 from logmq.api.async_client import AsyncClient
 from logmq.api.record import time_of
@@ -25,6 +24,7 @@ from logmq.storage.engine import LogStore, ProducerBatch, Role
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.files import Directory
+from logmq.wire.http.topics import CREATE_TOPIC, NewTopic
 
 _ADDRESS = ("logmq-restore", 0)
 """Nobody connects to the restored directory."""
@@ -59,9 +59,9 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address) ->
         for name in topic.overrides
         if name in TOPIC_SETTINGS
     }
-    request = {"name": topic.name, "partitions": topic.partition_count, "format": topic.format, "settings": _ACCEPTING}
+    request = CREATE_TOPIC(NewTopic(topic.name, topic.partition_count, topic.format, {**_ACCEPTING}))
     async with HttpLink(server, CONNECT_TIMEOUT_S) as link:  # the client's `create_topic` takes no format
-        await link.ask("POST", "/topics", msgspec.json.encode(request))
+        await link.call(request)
     count = 0
     try:
         async with AsyncClient(server) as client, client.topic(topic.name).buffered() as buffer:

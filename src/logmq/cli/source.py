@@ -15,6 +15,8 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from msgspec import UNSET
+
 from logmq.api.record import Record
 from logmq.cli.group_place import Stream
 from logmq.cli.messages import Messages
@@ -27,6 +29,7 @@ from logmq.client.replies import Message
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange
 from logmq.model import Format
+from logmq.wire.http.records import DecodedAnswer, RecordAnswer, bytes_of
 
 Batch = tuple[int, Messages]
 """A partition, and messages of it that arrived together."""
@@ -39,17 +42,17 @@ _LEADER_TIMEOUT_S = 2.0
 class HttpRecord(Record[bytes | None], eq=False, gc=False):
     """A record that was read over HTTP."""
 
-    decoded: http.Decoded | None = None
+    decoded: DecodedAnswer | None = None
     is_plain: bool = False
 
 
-def from_http(topic: str, partition: int, record: http.Record, *, is_plain: bool = False) -> HttpRecord:
+def from_http(topic: str, record: RecordAnswer, *, is_plain: bool = False) -> HttpRecord:
     """The record with bytes in its fields, as the Python API has it."""
-    key, value = http.bytes_of(record.key), http.bytes_of(record.value)
-    headers = tuple([(each.name, http.bytes_of(each.value)) for each in record.headers])
-    end = Message(record.offset, value or b"").end if is_plain else record.next_offset
-    fields = (topic, partition, record.offset, value, key, headers, record.timestamp_ms, end)
-    return HttpRecord(*fields, decoded=record.decoded, is_plain=is_plain)
+    key, value = bytes_of(record.key), bytes_of(record.value)
+    headers = tuple([(each.name, bytes_of(each.value)) for each in record.headers])
+    end = Message(record.offset, value or b"").end if is_plain else record.offset + 1
+    fields = (topic, record.partition, record.offset, value, key, headers, record.timestamp_ms, end)
+    return HttpRecord(*fields, decoded=None if record.decoded is UNSET else record.decoded, is_plain=is_plain)
 
 
 class ReadSpan(NamedTuple):
@@ -179,7 +182,7 @@ class MessageSource:
         is_plain = self.topic.format == Format.PLAIN
         async with aclosing(stream.batches()) as batches:
             async for batch in batches:
-                yield [from_http(stream.topic, stream.partition, one, is_plain=is_plain) for one in batch]
+                yield [from_http(stream.topic, one, is_plain=is_plain) for one in batch]
 
 
 async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenerator[Batch, None]:

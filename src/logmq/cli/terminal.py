@@ -6,6 +6,7 @@ Rich is never imported.
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 import time
@@ -100,6 +101,11 @@ def _print_rich(
             )
         )
     Console(highlight=False, markup=False).print(table)
+
+
+def print_json(document: object) -> None:
+    """Print a JSON document."""
+    click.echo(json.dumps(document, indent=2))
 
 
 # -- progress bars -----------------------------------------------------------------------------------------------------

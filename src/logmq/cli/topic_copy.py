@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import aclosing
 
 import click
 
 from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.interrupts import run
+from logmq.cli.http_calls import over_http
 from logmq.cli.options import OneOf, Position, partitions_option, settings_option
 from logmq.cli.terminal import progress
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.copies import CopyProgress, convert_topic, copy_topic
 from logmq.client.errors import ConnectionLost, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.client.progress import progress_reports
 from logmq.model import Format
+from logmq.wire.http.topics import CONVERT_TOPIC, COPY_TOPIC, CopyProgress, NewCopy
 
 
 @click.command()
@@ -55,19 +54,17 @@ def copy(
     Messages keep their keys, headers, timestamps and order. The new topic gets the partitions, format and settings of
     the old one unless you override them. It is deleted again if the copy does not finish.
     """
-    request: dict[str, object] = {"to": target, "from": start, "until": end, "append": append}
-    request |= {"partitions": partitions, "format": stored_as, "settings": dict(settings)}
-    copied = run(_copy(server, topic, request))
+    wanted = NewCopy(target, start, end, append, partitions, stored_as, dict(settings))
+    copied = over_http(server, lambda link: _copy(link, topic, wanted))
     click.echo(f"copied {copied.copied_records:,} messages from {topic} to {target}", err=True)
 
 
-async def _copy(server: Address, source: str, request: Mapping[str, object]) -> CopyProgress:
+async def _copy(link: HttpLink, source: str, wanted: NewCopy) -> CopyProgress:
     """Copy, and show the progress on a terminal. Raises: ServerError, CannotConnect, ConnectionLost."""
-    done = CopyProgress(0, 0, 0, 0)
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link, aclosing(copy_topic(link, source, request)) as reports:
+    async with aclosing(progress_reports(link, COPY_TOPIC(wanted, topic=source))) as reports:
         try:
             first = await anext(reports)
-            with progress(f"to {request['to']}", first.total) as shown:
+            with progress(f"to {wanted.to}", first.total) as shown:
                 shown.advance(first.done, first.copied_records)
                 done = first
                 async for report in reports:
@@ -78,7 +75,7 @@ async def _copy(server: Address, source: str, request: Mapping[str, object]) -> 
                 raise
             raise ServerError(error.code, f"{error.reason}; use --append to add the messages to it") from None
         except ConnectionLost as error:
-            raise ConnectionLost(f"{error}; {request['to']} may be incomplete; check it before you retry") from None
+            raise ConnectionLost(f"{error}; {wanted.to} may be incomplete; check it before you retry") from None
     return done
 
 
@@ -92,13 +89,13 @@ def convert(topic: str, server: Address) -> None:
     order and offsets, and groups their positions. If the command or the broker is interrupted, the conversion
     continues; run the command again to wait for it.
     """
-    run(_convert(server, topic))
+    over_http(server, lambda link: _convert(link, topic))
     click.echo(f"topic {topic} has format=batch", err=True)
 
 
-async def _convert(server: Address, topic: str) -> None:
+async def _convert(link: HttpLink, topic: str) -> None:
     """Convert, and show the progress on a terminal. Raises: ServerError, CannotConnect, ConnectionLost."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link, aclosing(convert_topic(link, topic)) as reports:
+    async with aclosing(progress_reports(link, CONVERT_TOPIC(topic=topic))) as reports:
         last = await anext(reports)
         with progress(f"converting {topic}", last.total or None, unit="bytes") as shown:
             shown.advance(last.done, last.done)

@@ -1,26 +1,19 @@
-"""Asking a broker about its continuous backup, and for a one-off backup."""
+"""Downloads a one-off backup from a broker."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
-import msgspec
-
 from logmq.client.errors import ConnectionLost
-from logmq.client.http_link import HttpLink, RequestRefused, problem_in
-from logmq.wire.status import BackupStatistics
-
-
-async def backup_statistics(link: HttpLink) -> BackupStatistics:
-    """How the continuous backup is doing. Raises: as `HttpLink.ask`."""
-    return msgspec.json.decode(await link.ask("GET", "/backup"), type=BackupStatistics)
+from logmq.client.http_link import HttpLink, refusal_in
+from logmq.wire.http.broker import COPY_BROKER, CopyQuery
 
 
 async def backup_objects(link: HttpLink, generation: int) -> AsyncGenerator[tuple[str, bytes], None]:
     """The names and contents of the objects of a one-off backup, as they arrive. Raises: as `HttpLink.ask`."""
     received = bytearray()
-    async with aclosing(link.download("POST", f"/backup/copies?generation={generation}")) as parts:
+    async with aclosing(link.download(COPY_BROKER(CopyQuery(generation)))) as parts:
         async for part in parts:
             received += part
             while (start := received.find(b"\n") + 1) > 0:
@@ -32,6 +25,6 @@ async def backup_objects(link: HttpLink, generation: int) -> AsyncGenerator[tupl
                 if name == "end":
                     return
                 if name == "problem":
-                    raise RequestRefused(problem_in(data))
+                    raise refusal_in(data)
                 yield name, data
     raise ConnectionLost("the broker's response ended before the backup was complete")

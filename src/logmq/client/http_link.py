@@ -1,13 +1,13 @@
-"""One connection to a broker that speaks HTTP: a request at a time, opened when it is needed."""
+"""An HTTP connection to a broker. It is opened on demand, and carries one request at a time."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from http import HTTPStatus
-from typing import Self
+from typing import Any, Protocol, Self, TypeVar, cast
 
 import httptools
 import msgspec
@@ -15,6 +15,11 @@ import msgspec
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.link import reached
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.problems import Problem
+
+A = TypeVar("A")
 
 _READ_SIZE = 256 * 1024
 _IDLE_MAX_S = 60.0
@@ -22,22 +27,21 @@ _IDLE_MAX_S = 60.0
 that it crosses was carried out would be unknown."""
 
 
-class ProblemDocument(msgspec.Struct):
-    """An error as the broker returns it; docs/http.md describes the fields."""
-
-    code: str
-    detail: str
-    field: str = ""
-
-
 class RequestRefused(ServerError):
     """The broker refused a request over HTTP. `field` names the input at fault, as in `records[3].key`."""
 
-    def __init__(self, problem: ProblemDocument) -> None:
-        first, space, rest = problem.detail.partition(" ")  # a sentence, which continues one of the caller's
-        words = f"{first.lower() if first.istitle() else first}{space}{rest}"
-        super().__init__(problem.code, words)
-        self.field = problem.field
+    def __init__(self, code: str, detail: str, field: str = "") -> None:
+        first, space, rest = detail.partition(" ")  # a sentence, which continues one of the caller's
+        super().__init__(code, f"{first.lower() if first.istitle() else first}{space}{rest}")
+        self.field = field
+
+
+class Caller(Protocol):
+    """Something that sends HTTP requests to a broker: an `HttpLink`, or the Python API with its retries."""
+
+    async def call(self, request: HttpRequest[A]) -> A:
+        """Send a request, and return the decoded response."""
+        ...
 
 
 class HttpLink:
@@ -55,8 +59,13 @@ class HttpLink:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
+    async def call(self, request: HttpRequest[A], *, idempotency_key: str = "") -> A:
+        """Send a request that was built from a call of `wire/http/`, and decode the response. Raises: as `ask`."""
+        body = await self.ask(request.method, request.target, request.body, idempotency_key=idempotency_key)
+        return cast("A", None) if request.answer is None else decode_answer(body, request.answer)
+
     async def ask(self, method: str, target: str, body: bytes = b"", *, idempotency_key: str = "") -> bytes:
-        """The body of the answer.
+        """Send a request, and return the body of the response.
 
         Raises: CannotConnect; RequestRefused; ConnectionLost: whether the request was carried out is unknown.
         """
@@ -65,19 +74,21 @@ class HttpLink:
                 found = answer
         return bytes(found.body)
 
-    async def events(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[tuple[str, bytes], None]:
-        """The Server-Sent Events of the answer as they arrive: their names and data. Raises: as `ask`."""
+    async def events(self, request: HttpRequest[Any]) -> AsyncGenerator[tuple[str, bytes], None]:
+        """Yield the name and the data of each Server-Sent Event of the response. Raises: as `ask`."""
         position = 0
-        async with aclosing(self._answers(method, target, body, "text/event-stream")) as answers:
+        async with aclosing(
+            self._answers(request.method, request.target, request.body, "text/event-stream")
+        ) as answers:
             async for answer in answers:
                 while not answer.is_refusal and (end := answer.body.find(b"\n\n", position)) >= 0:
                     name, _, data = bytes(answer.body[position:end]).partition(b"\n")
                     yield name.removeprefix(b"event: ").decode(), data.removeprefix(b"data: ")
                     position = end + 2
 
-    async def download(self, method: str, target: str) -> AsyncGenerator[bytearray, None]:
-        """The body of the answer in parts, as they arrive. Raises: as `ask`."""
-        async with aclosing(self._answers(method, target, b"", "*/*")) as answers:
+    async def download(self, request: HttpRequest[Any]) -> AsyncGenerator[bytearray, None]:
+        """Yield the body of the response in parts, as they arrive. Raises: as `ask`."""
+        async with aclosing(self._answers(request.method, request.target, request.body, "*/*")) as answers:
             async for answer in answers:
                 if not answer.is_refusal:
                     part, answer.body = answer.body, bytearray()
@@ -86,7 +97,7 @@ class HttpLink:
     async def _answers(
         self, method: str, target: str, body: bytes, accept: str, key: str = ""
     ) -> AsyncGenerator[_Answer, None]:
-        """The answer, each time that more of it has arrived, at last the whole."""
+        """Send a request, and yield the response whenever more of it has arrived, until it is complete."""
         reader, writer = await self._connected()
         answer = _Answer()
         try:
@@ -116,7 +127,7 @@ class HttpLink:
         if answer.is_refusal:
             if answer.body.lstrip().startswith(b"<"):
                 raise self._wrong_protocol()
-            raise RequestRefused(problem_in(bytes(answer.body)))
+            raise refusal_in(bytes(answer.body))
         yield answer
 
     def _wrong_protocol(self) -> ProtocolViolation:
@@ -161,7 +172,7 @@ class HttpLink:
 
 
 class _Answer:
-    """Takes an answer from the parser."""
+    """A response, which the parser fills in through its callbacks."""
 
     def __init__(self) -> None:
         self.parser = httptools.HttpResponseParser(self)
@@ -181,11 +192,10 @@ class _Answer:
         self.keeps_alive = self.parser.should_keep_alive()  # it is known only here
 
 
-def problem_in(body: bytes) -> ProblemDocument:
-    """The broker's problem document; a port that takes no HTTP, and a proxy, explain themselves in text."""
-    try:
-        return msgspec.json.decode(body, type=ProblemDocument)
-    except msgspec.DecodeError:
-        return ProblemDocument(
-            "WRONG_PROTOCOL", body[:200].decode(errors="replace").strip() or "the request was refused"
-        )
+def refusal_in(body: bytes) -> RequestRefused:
+    """The error for a problem document. A port without HTTP, or a proxy, sends other text instead."""
+    with suppress(msgspec.DecodeError):
+        problem = decode_answer(body, Problem)
+        if problem.code and problem.detail:
+            return RequestRefused(problem.code, problem.detail, problem.field or "")
+    return RequestRefused("WRONG_PROTOCOL", body[:200].decode(errors="replace").strip() or "the request was refused")

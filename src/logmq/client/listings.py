@@ -1,120 +1,101 @@
-"""Topics and groups with their sizes and lag: all of them with a request or two, over HTTP."""
+"""Lists of topics, groups, queues and jobs, which the HTTP API returns in pages."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from urllib.parse import urlencode
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
 import msgspec
+from msgspec import Raw
 
 from logmq.client.errors import ClientError, ProtocolViolation
-from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.client.http_link import Caller, RequestRefused
+from logmq.limits import JOBS_LISTED_MAX
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.groups import LIST_GROUPS, GroupLine, GroupsQuery
+from logmq.wire.http.queues import LIST_JOBS, LIST_QUEUES, JobsQuery, QueueLine, QueuesQuery
+from logmq.wire.http.topics import LIST_TOPICS, TopicLine, TopicsQuery
+from logmq.wire.jobs import JobState
+
+T = TypeVar("T")
 
 _PAGE_SIZE = 10_000
 
 
-class ListedTopic(msgspec.Struct, frozen=True, rename={"partitions": "partition_count", "records": "record_count"}):
-    """A topic in the list; how many records there are is not known of a plain topic."""
-
-    name: str
-    partitions: int
-    format: str
-    size_bytes: int
-    records: int | None = None
-    appended_records: int | None = None
-    appended_bytes: int = 0
-    """These two grow with all that arrives."""
-    record_count_exact: bool = True
-    """False if `records` is only an upper bound."""
-    compacted: bool | None = None
-    """None if the user may not see the topic's settings."""
-
-
-class ListedJobs(msgspec.Struct, frozen=True, rename={"workers": "worker_count", "problems": "problem_count"}):
-    """The sums over the queues of a group."""
-
-    ready: int
-    delayed: int
-    running: int
-    dead: int
-    workers: int
-    problems: int
-
-
-class ListedGroup(msgspec.Struct, frozen=True, rename={"name": "group", "members": "member_count"}):
-    """A group in the list. `lag` adds up messages and bytes; it is all that brokers of earlier versions tell."""
-
-    name: str
-    state: str
-    members: int
-    lag: int
-    lag_records: int | None = None
-    """The unread messages in its batch topics; None if it has no such topic."""
-    lag_records_exact: bool = True
-    """False if `lag_records` is only an upper bound."""
-    lag_bytes: int | None = None
-    """The unread bytes in its plain topics; None if it has no such topic."""
-    jobs: ListedJobs | None = None
-    """None unless the group works on queues."""
-
-
-class BrokerCounters(msgspec.Struct, frozen=True):
-    """What a broker has done since its start, and what it has now; `requests` are by protocol."""
-
-    appended_records: int
-    appended_bytes: int
-    read_bytes: int
-    requests: dict[str, int]
-    errors: int
-    connections: dict[str, int]
-    disk_free_bytes: int
-
-
-class _Page(msgspec.Struct):
-    topics: list[ListedTopic] = []
-    groups: list[ListedGroup] = []
-    next: str | None = None
-
-
-async def listed_topics(link: HttpLink, *, internal: bool = False) -> list[ListedTopic]:
-    """All topics by name. Raises: NoListing; RequestRefused, CannotConnect, ConnectionLost."""
-    query = {"internal": "true"} if internal else {}
-    return [topic async for page in _pages(link, "/topics", query) for topic in page.topics]
-
-
-async def listed_groups(link: HttpLink) -> list[ListedGroup]:
-    """All groups by name. Raises: as `listed_topics`."""
-    return [group async for page in _pages(link, "/groups", {}) for group in page.groups]
-
-
-async def broker_counters(link: HttpLink) -> BrokerCounters:
-    """The counters of the broker that is asked. Raises: as `listed_topics`."""
-    return msgspec.json.decode(await ask_http(link, "/broker/statistics"), type=BrokerCounters)
-
-
 class NoListing(ClientError):
-    """The port takes no HTTP; the text protocol has names alone."""
+    """The port does not serve HTTP. The text protocol lists only names."""
 
     def __init__(self) -> None:
         super().__init__("this port does not serve HTTP, which is needed for sizes, rates and lag")
 
 
-async def _pages(link: HttpLink, path: str, query: dict[str, str]) -> AsyncIterator[_Page]:
-    after: str | None = ""
-    while after is not None:
-        answer = await ask_http(link, f"{path}?{urlencode({**query, 'limit': _PAGE_SIZE, 'after': after})}")
-        page = msgspec.json.decode(answer, type=_Page)
-        yield page
-        after = page.next
-
-
-async def ask_http(link: HttpLink, target: str, method: str = "GET", body: bytes = b"") -> bytes:
-    """The body of the answer to a request. Raises: as `listed_topics`."""
+@contextmanager
+def needing_http() -> Iterator[None]:
+    """Raise `NoListing` if a request in this block finds that the port does not serve HTTP."""
     try:
-        return await link.ask(method, target, body)
+        yield
     except ProtocolViolation:
         raise NoListing from None
     except RequestRefused as error:
         if error.code == "WRONG_PROTOCOL":
             raise NoListing from None
         raise
+
+
+async def listed_topics(caller: Caller, *, internal: bool = False) -> list[TopicLine]:
+    """All topics, sorted by name. Raises: NoListing, and the errors of `caller`."""
+
+    def page(after: str, _: int) -> HttpRequest[Any]:
+        return LIST_TOPICS(TopicsQuery(internal=internal, after=after, limit=_PAGE_SIZE))
+
+    with needing_http():
+        return (await _listed(caller, page, "topics", list[TopicLine]))[0]
+
+
+async def listed_groups(caller: Caller) -> list[GroupLine]:
+    """All groups, sorted by name. Raises: NoListing, and the errors of `caller`."""
+
+    def page(after: str, _: int) -> HttpRequest[Any]:
+        return LIST_GROUPS(GroupsQuery(after=after, limit=_PAGE_SIZE))
+
+    with needing_http():
+        return (await _listed(caller, page, "groups", list[GroupLine]))[0]
+
+
+async def listed_queues(caller: Caller) -> list[QueueLine]:
+    """The queues of all groups, sorted by group and topic."""
+    return (await _listed(caller, lambda after, _: LIST_QUEUES(QueuesQuery(after=after)), "queues", list[QueueLine]))[0]
+
+
+async def listed_jobs(
+    caller: Caller, group: str, topic: str, state: JobState, limit: int | None, kind: type[list[T]]
+) -> tuple[list[T], bool]:
+    """The first jobs in a state, and whether there are more. `kind` is `list[JobAnswer]`, or a list of plain JSON."""
+
+    def page(after: str, count: int) -> HttpRequest[Any]:
+        size = JOBS_LISTED_MAX if limit is None else min(JOBS_LISTED_MAX, limit - count)
+        return LIST_JOBS(JobsQuery(state, after, size), group=group, topic=topic)
+
+    return await _listed(caller, page, "jobs", kind, limit)
+
+
+async def _listed(
+    caller: Caller,
+    page: Callable[[str, int], HttpRequest[Any]],
+    field: str,
+    kind: type[list[T]],
+    limit: int | None = None,
+) -> tuple[list[T], bool]:
+    """The items in a `field` of all pages, up to `limit`, and whether there are more.
+
+    `page` builds the request for a page from its cursor and the number of items so far.
+    """
+    items: list[T] = []
+    after: str | None = ""
+    while after is not None and len(items) != limit:
+        fields = await caller.call(page(after, len(items)).with_answer(dict[str, Raw]))
+        items += decode_answer(fields.get(field, b"[]"), kind)
+        after = msgspec.json.decode(fields.get("next", b"null"))
+    return items, after is not None

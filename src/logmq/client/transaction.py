@@ -1,9 +1,8 @@
-"""Messages for several topics, and the offsets of groups, that count together or not at all."""
+"""A transaction of the low-level client: messages for several topics and offsets of groups, stored atomically."""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
 
 import msgspec
 
@@ -14,18 +13,12 @@ from logmq.client.http_link import HttpLink
 from logmq.client.records import read_records
 from logmq.client.requests import Payload
 from logmq.model import check_topic_name
+from logmq.wire.http.producing import NO_TEXT
+from logmq.wire.http.records import Base64
+from logmq.wire.http.transactions import RUN_TRANSACTION, GroupOffset, NewTransaction, TopicPlaced, TopicRecord
 
-
-class TopicPlace(msgspec.Struct, frozen=True):
-    """Where a message is stored."""
-
-    topic: str
-    partition: int
-    offset: int
-
-
-class _Places(msgspec.Struct):
-    offsets: list[TopicPlace]
+TopicPlace = TopicPlaced
+"""Where a message is stored."""
 
 
 class Transaction:
@@ -34,8 +27,8 @@ class Transaction:
     def __init__(self, address: Address, timeout_s: float) -> None:
         self._address = address
         self._timeout_s = timeout_s
-        self._records: list[dict[str, object]] = []
-        self._offsets: list[dict[str, object]] = []
+        self._records: list[TopicRecord] = []
+        self._offsets: list[GroupOffset] = []
         self.places: list[TopicPlace] = []
         """Where the messages are stored, in their order, once the block has ended."""
 
@@ -43,17 +36,14 @@ class Transaction:
         self, topic: str, payload: Payload, *, key: Payload | None = None, partition: int | None = None
     ) -> None:
         """Add a message. Without a partition it goes to that of its key, or without a key to partition 0."""
-        record: dict[str, object] = {"topic": check_topic_name(topic), "value": _field(payload, "payload")}
-        if key is not None:
-            record["key"] = _field(key, "key")
-        if key is None or partition is not None:
-            record["partition"] = partition or 0
-        self._records.append(record)
+        check_topic_name(topic)
+        value, raw_key = _field(payload, "payload"), NO_TEXT if key is None else _field(key, "key")
+        chosen = (partition or 0) if key is None or partition is not None else None
+        self._records.append(TopicRecord(value, raw_key, partition=chosen, topic=topic))
 
     def commit(self, group: str, topic: str, offset: int, *, partition: int = 0) -> None:
         """Add the offset that a group without members reaches: a message's `next_offset` once it is processed."""
-        committed = {"group": group, "topic": check_topic_name(topic), "partition": partition, "offset": offset}
-        self._offsets.append(committed)
+        self._offsets.append(GroupOffset(check_topic_name(topic), partition, offset, group=group))
 
     async def __aenter__(self) -> Transaction:
         return self
@@ -71,23 +61,21 @@ class Transaction:
             return
         async with HttpLink(self._address, self._timeout_s) as link:
             offsets = [await _without_false_lag(link, one) for one in self._offsets]
-            body = msgspec.json.encode({"records": self._records, "offsets": offsets})
-            self.places = _PLACES.decode(await link.ask("POST", "/transactions", body)).offsets
+            self.places = (await link.call(RUN_TRANSACTION(NewTransaction(self._records, offsets)))).offsets
 
 
-async def _without_false_lag(link: HttpLink, committed: dict[str, Any]) -> dict[str, Any]:
-    """The offset moved to the end of the log if it is that after the last message, as `Connection.commit` does."""
-    offset = committed["offset"]
+async def _without_false_lag(link: HttpLink, committed: GroupOffset) -> GroupOffset:
+    """Move an offset that follows the last message to the end of the log, as `Connection.commit` does."""
+    offset = committed.offset
     if isinstance(offset, int) and offset > 0:
         with suppress(ServerError):  # the transaction has the same error, if it matters
-            found, end = await read_records(link, committed["topic"], committed["partition"], offset - 1, 2)
-            if [one.next_offset for one in found] == [offset]:
-                return committed | {"offset": end}
+            found, end = await read_records(link, committed.topic, committed.partition, offset - 1, 2)
+            if [one.offset for one in found] == [offset - 1]:
+                return msgspec.structs.replace(committed, offset=end)
     return committed
 
 
-def _field(payload: Payload, name: str) -> object:
-    return payload if isinstance(payload, str) else {"base64": payload_bytes(payload, name)}
-
-
-_PLACES = msgspec.json.Decoder(_Places)
+def _field(payload: Payload, name: str) -> msgspec.Raw:
+    return msgspec.Raw(
+        msgspec.json.encode(payload if isinstance(payload, str) else Base64(payload_bytes(payload, name)))
+    )

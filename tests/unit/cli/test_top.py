@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import subprocess
 import sys
@@ -24,24 +25,50 @@ from logmq.cli.dashboard import (
     rates,
     topic_rows,
 )
-from logmq.client.listings import BrokerCounters, ListedGroup, ListedTopic
 from logmq.testing import Broker
+from logmq.wire.http.broker import StatisticsAnswer
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.groups import GroupLine
+from logmq.wire.http.topics import TopicLine
 
 
-def counters(number: int) -> BrokerCounters:
-    return BrokerCounters(number, number * 10, number * 20, {"http": number, "text": number}, 0, {"total": 3}, 5000)
+def answer(kind, **fields):
+    """A response with these fields; the others are empty."""
+    return decode_answer(json.dumps(fields).encode(), kind)
 
 
-def topic(name: str, appended: int, records: int | None) -> ListedTopic:
+def counters(number: int) -> StatisticsAnswer:
+    return answer(
+        StatisticsAnswer,
+        appended_records=number,
+        appended_bytes=number * 10,
+        read_bytes=number * 20,
+        requests={"http": number, "text": number},
+        connections={"total": 3},
+    )
+
+
+def topic(name: str, appended: int, records: int | None) -> TopicLine:
     counted = None if records is None else appended
-    return ListedTopic(name, 1, "batch", 5000, records, counted, appended * 10)
+    return answer(
+        TopicLine,
+        name=name,
+        size_bytes=5000,
+        record_count=records,
+        appended_records=counted,
+        appended_bytes=appended * 10,
+    )
+
+
+def group(lag: int) -> GroupLine:
+    return answer(GroupLine, group="g", state="Stable", member_count=1, lag=lag)
 
 
 def test_rates_are_differences_by_time() -> None:
     """New topics have none yet, messages of plain ones are not counted, a broker that starts anew has no traffic."""
-    before = Sample(10.0, counters(100), {"t": topic("t", 100, 100)}, {"g": ListedGroup("g", "Stable", 1, 50)})
+    before = Sample(10.0, counters(100), {"t": topic("t", 100, 100)}, {"g": group(50)})
     topics = {"t": topic("t", 300, 10), "new": topic("new", 500, 5), "plain": topic("plain", 90, None)}
-    now = Sample(12.0, counters(300), topics, {"g": ListedGroup("g", "Stable", 1, 20)})
+    now = Sample(12.0, counters(300), topics, {"g": group(20)})
     found = rates(before, now)
     assert found.broker == BrokerRates(100, 1000, 2000, 200, 0)
     assert found.topics == [
@@ -89,7 +116,7 @@ def test_lag_in_bytes_is_not_ranked_against_lag_in_messages() -> None:
     """Each has its own columns, and the groups that are furthest behind in either come first."""
     lags = {"a": (None, 9000), "b": (None, 8000), "c": (5, None), "d": (0, 0), "e": (7, 10)}
     groups = {
-        name: ListedGroup(name, "Empty", 0, -1, lag_records=records, lag_records_exact=name != "e", lag_bytes=size)
+        name: answer(GroupLine, group=name, lag=-1, lag_records=records, lag_records_exact=name != "e", lag_bytes=size)
         for name, (records, size) in lags.items()
     }
     rows = group_rows(rates(Sample(0, None, {}, groups), Sample(1, None, {}, groups)), "r")

@@ -11,6 +11,7 @@ import pytest
 from logmq.client.address import parse_address
 from logmq.client.errors import ConnectionLost, ProtocolViolation
 from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.wire.http.topics import CONVERT_TOPIC
 
 
 def answer(status: str, body: str) -> bytes:
@@ -75,8 +76,8 @@ async def test_events_are_passed_on_as_they_arrive() -> None:
     async with answering(events, answer("409 Conflict", '{"code": "TAKEN", "detail": "It is taken"}')) as link:
         seen = []
         with pytest.raises(ConnectionLost):
-            async for event in link.events("POST", "/"):
+            async for event in link.events(CONVERT_TOPIC(topic="orders")):
                 seen.append(event)
         assert seen == [("a", b"1"), ("b", b"2")]
         with pytest.raises(RequestRefused, match="taken"):
-            await anext(link.events("POST", "/"))
+            await anext(link.events(CONVERT_TOPIC(topic="orders")))

@@ -2,24 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
-from typing import Any, TypeAlias
-from urllib.parse import urlencode
+from typing import Any, TypeAlias, TypeVar, cast
 
-import msgspec
-
-from logmq.api.admin.topics import Admin, group_path, record_of
-from logmq.api.arguments.values import duration_ms
-from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, WorkerInfo
+from logmq.api.admin.topics import Admin, record_of
+from logmq.api.arguments.values import duration_ms, group_name
+from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, WorkerInfo
 from logmq.api.record import Receipt, Record, time_of
 from logmq.arguments import check_count, checked
-from logmq.client import records
 from logmq.client.errors import ServerError
+from logmq.client.listings import listed_jobs, listed_queues
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
 from logmq.errors import UnknownGroup, UnknownQueue
-from logmq.limits import JOB_DELAY_MAX_MS, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
+from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
+from logmq.wire.http.queues import (
+    CANCEL_JOBS,
+    CREATE_QUEUE,
+    DELETE_QUEUE,
+    DESCRIBE_QUEUE,
+    RETRY_JOBS,
+    JobAnswer,
+    JobsToCancel,
+    JobsToRetry,
+    QueueAnswer,
+)
 from logmq.wire.jobs import JobId, JobState
+
+A = TypeVar("A")
 
 JobReference: TypeAlias = str | Receipt | JobInfo[Any] | Record[Any]
 
@@ -42,17 +55,11 @@ _STATES = {"retry": ("dead", "delayed"), "cancel": ("ready", "delayed", "dead"),
 
 async def all_queues(admin: Admin, group: str | None) -> list[QueueInfo]:
     """The queues of one group, or of all groups."""
-    groups, after = ({}, "") if group is None else ({group: None}, None)
-    while after is not None:
-        page = await admin.ask("list queues", f"/queues?{urlencode({'after': after})}")
-        groups.update(dict.fromkeys([line["group"] for line in page["queues"]]))
-        after = page["next"]
+    groups = [one.group for one in await listed_queues(admin.caller("list queues"))] if group is None else [group]
     found = []
-    for name in groups:
-        try:
-            found += (await admin.ask(f"describe group {name}", f"{group_path(name)}/queues"))["queues"]
-        except UnknownGroup:
-            continue
+    for name in dict.fromkeys(groups):
+        with suppress(UnknownGroup):
+            found += await admin.queues_of(name)
     return list(map(_queue_info, found))
 
 
@@ -61,84 +68,78 @@ class QueueAdmin:
 
     def __init__(self, admin: Admin, group: str, topic: str) -> None:
         self._admin = admin
-        self._group = group
+        self._group = group_name(group)
         self._topic = topic
-        self._path = f"{group_path(group)}/queues/{topic}"
+        self._queue = {"group": self._group, "topic": topic}
+        """The variable parts of the queue's paths."""
         self._name = f"the queue of group {group} for {topic}"
 
     async def create(self) -> None:
         """Create the queue, and its topic if the broker allows that."""
         await self._admin.find_or_create_topic(self._topic)
-        await self._change(f"create {self._name}", "PUT", "")
+        await self._call(f"create {self._name}", CREATE_QUEUE(**self._queue))
 
     async def info(self) -> QueueInfo:
         """The queue's counts and workers."""
-        return _queue_info(await self._ask(f"describe {self._name}", ""))
+        return _queue_info(await self._call(f"describe {self._name}", DESCRIBE_QUEUE(**self._queue)))
 
     async def delete(self) -> None:
         """Delete the queue."""
-        try:
-            await self._admin.delete(f"delete {self._name}", self._path, UnknownQueue, UnknownGroup)
-        except UnknownGroup:
-            raise self._unknown() from None
+        request, describe = DELETE_QUEUE(**self._queue), DESCRIBE_QUEUE(**self._queue)
+        with self._unknown_as_queue():
+            await self._admin.caller(f"delete {self._name}").call_once(request, describe, UnknownQueue, UnknownGroup)
 
     async def list_jobs(self, state: str, limit: int | None) -> list[JobInfo[Any]]:
         """The jobs in a state, with bytes as their values."""
         _check_states([state], "list")
         if limit is not None:
             limit = check_count(limit, "limit", 1)
-        jobs: list[JobInfo[Any]] = []
-        after = ""
-        while after is not None and len(jobs) != limit:
-            count = JOBS_LISTED_MAX if limit is None else min(JOBS_LISTED_MAX, limit - len(jobs))
-            query = urlencode({"state": state, "after": after, "limit": count})
-            page = await self._ask(f"list the jobs in {self._name}", f"/jobs?{query}")
-            jobs += map(self._job_info, page["jobs"])
-            after = page["next"]
-        return jobs
+        caller = self._admin.caller(f"list the jobs in {self._name}")
+        with self._unknown_as_queue():
+            jobs, _ = await listed_jobs(caller, self._group, self._topic, JobState(state), limit, list[JobAnswer])
+        return list(map(self._job_info, jobs))
 
     async def change_jobs(self, action: str, jobs: Sequence[JobReference]) -> int:
         """Retry or cancel some jobs."""
         ids = list(dict.fromkeys(map(self._id_of, jobs)))
         if len(ids) > JOBS_TAKEN_MAX:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
-        return await self._change_jobs(action, {"ids": ids}) if ids else 0
+        return await self._change_jobs(action, ids, None) if ids else 0
 
     async def change_all(self, action: str, states: Sequence[str]) -> int:
         """Retry or cancel all jobs in some states."""
         _check_states(states, action)
-        return await self._change_jobs(action, {"states": list(states)})
+        return await self._change_jobs(action, None, list(states))
 
-    async def _change_jobs(self, action: str, body: object) -> int:
-        answer = await self._change(f"{action} jobs in {self._name}", "POST", f"/jobs/{action}", body)
-        return int(msgspec.json.decode(answer)["count"])
+    async def _change_jobs(self, action: str, ids: list[str] | None, states: list[Any] | None) -> int:
+        if action == "retry":
+            request = RETRY_JOBS(JobsToRetry(ids, states), **self._queue)
+        else:
+            request = CANCEL_JOBS(JobsToCancel(ids, states), **self._queue)
+        return (await self._call(f"{action} jobs in {self._name}", request)).count
 
     async def settings(self) -> QueueSettings:
         """The group's settings."""
-        found = await self._admin.ask(f"read the settings of {self._group}", f"{group_path(self._group)}/settings")
-        texts = {one["name"]: one["value"] for one in found["settings"]}
+        found = await self._admin.call(f"read the settings of {self._group}", LIST_GROUP_SETTINGS(group=self._group))
+        texts = {one.name: one.value for one in found.settings}
         return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in SETTINGS.items()})
 
     async def configure(self, changes: Mapping[str, Any]) -> None:
         """Change the group's settings."""
-        body = {"settings": dict([_encoded(field, value) for field, value in changes.items()])}
-        await self._admin.change(f"configure {self._group}", "PATCH", f"{group_path(self._group)}/settings", body)
+        change = GroupSettingsChange(dict([_encoded(field, value) for field, value in changes.items()]))
+        await self._admin.call(f"configure {self._group}", ALTER_GROUP_SETTINGS(change, group=self._group))
 
-    async def _ask(self, action: str, target: str) -> Any:
+    async def _call(self, action: str, request: HttpRequest[A]) -> A:
+        with self._unknown_as_queue():
+            return await self._admin.call(action, request)
+
+    @contextmanager
+    def _unknown_as_queue(self) -> Iterator[None]:
+        """Raise `UnknownQueue` for a missing group too, so that the error does not depend on its other queues."""
         try:
-            return await self._admin.ask(action, self._path + target)
+            yield
         except UnknownGroup:
-            raise self._unknown() from None
-
-    async def _change(self, action: str, method: str, target: str, body: object = None) -> bytes:
-        try:
-            return await self._admin.change(action, method, self._path + target, body)
-        except UnknownGroup:
-            raise self._unknown() from None
-
-    def _unknown(self) -> ServerError:
-        """The same error whether or not the group has other queues."""
-        return ServerError("UNKNOWN_QUEUE", str(UnknownQueue(self._group, self._topic)))
+            raise ServerError("UNKNOWN_QUEUE", str(UnknownQueue(self._group, self._topic))) from None
 
     def _id_of(self, job: JobReference) -> str:
         message = job.message if isinstance(job, JobInfo) else job
@@ -151,13 +152,10 @@ class QueueAdmin:
         hint = "; unpack it with *" if isinstance(job, list | tuple | set) else ""
         raise TypeError(f"a job must be an id such as '0-17', a JobInfo or a Receipt, not {type(job).__name__}{hint}")
 
-    def _job_info(self, job: dict[str, Any]) -> JobInfo[Any]:
-        message = None
-        if job["record"] is not None:
-            partition = JobId.parse(job["id"]).partition
-            message = record_of(self._topic, partition, msgspec.convert(job["record"], records.Record))
-        time = _time(job["time_ms"])
-        return JobInfo(job["id"], job["state"], job["attempts"], time, job["error"], job["worker"], message)
+    def _job_info(self, job: JobAnswer) -> JobInfo[Any]:
+        message = None if job.record is None else record_of(self._topic, job.record)
+        state = cast("JobStateName", str(job.state))
+        return JobInfo(job.id, state, job.attempts, _time(job.time_ms), job.error, job.worker, message)
 
 
 def _check_states(states: Sequence[str], action: str) -> None:
@@ -170,13 +168,19 @@ def _time(time_ms: int | None) -> datetime | None:
     return None if time_ms is None else time_of(time_ms)
 
 
-def _queue_info(queue: dict[str, Any]) -> QueueInfo:
+def _queue_info(queue: QueueAnswer) -> QueueInfo:
     return QueueInfo(
-        **{name: queue[name] for name in ("group", "topic", "ready", "delayed", "running", "dead", "problems")},
-        oldest_ready=_time(queue["oldest_ready_ms"]),
-        next_due=_time(queue["next_due_ms"]),
-        dead_letter_topic=queue["dead_letter_topic"],
-        workers=[WorkerInfo(one["name"], one["running"], _time(one["since_ms"])) for one in queue["workers"]],
+        group=queue.group,
+        topic=queue.topic,
+        ready=queue.ready,
+        delayed=queue.delayed,
+        running=queue.running,
+        dead=queue.dead,
+        oldest_ready=_time(queue.oldest_ready_ms),
+        next_due=_time(queue.next_due_ms),
+        dead_letter_topic=queue.dead_letter_topic,
+        workers=[WorkerInfo(one.name, one.running, _time(one.since_ms)) for one in queue.workers],
+        problems=queue.problems,
     )
 
 
@@ -187,7 +191,7 @@ def _parsed(name: str, kind: type, text: str) -> Any:
     return timedelta(milliseconds=value) if kind is timedelta else value
 
 
-def _encoded(field: str, value: Any) -> tuple[str, object]:
+def _encoded(field: str, value: Any) -> tuple[str, Any]:
     """The broker's name and value for a keyword argument of `configure`. Raises: TypeError, ValueError."""
     if field not in SETTINGS:
         raise TypeError(f"there is no setting {field!r}; the settings are {', '.join(SETTINGS)}")

@@ -6,8 +6,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Mapping
 
-import msgspec
-
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.key_hashes import partitions_of
@@ -15,6 +13,7 @@ from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ProtocolViolation
 from logmq.client.http_link import RequestRefused
+from logmq.wire.http.records import SHOW_PARTITIONER
 from logmq.wire.partitioner import KeyHash
 
 _FRESH_S = 5.0
@@ -69,12 +68,12 @@ class Route:
         """murmur2, as in Kafka's Java client, unless the broker has found that librdkafka places the topic's keys."""
         try:
             async with self._cluster.http(timeout_s) as link:
-                answer = await link.ask("GET", f"/topics/{self.topic}/partitioner")
+                answer = await link.call(SHOW_PARTITIONER(topic=self.topic))
         except (RequestRefused, ProtocolViolation) as error:  # an older broker, or a port without HTTP
             if is_transient(error):
                 raise
             return "murmur2"
-        return "crc32" if msgspec.json.decode(answer)["partitioner"] == "crc32" else "murmur2"
+        return "crc32" if answer.partitioner == "crc32" else "murmur2"
 
     def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:
         """The messages by partition. Those without key and partition stay together, in a partition chosen in turn."""

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.options import OutputFormat, format_option
-from logmq.cli.terminal import print_table
+from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
@@ -31,7 +29,7 @@ def list_rules(user: str | None, server: Address, output: OutputFormat) -> None:
     with Client(server) as client:
         rules = [rule for rule in client.acls() if principal in (None, rule.principal)]
     if output is OutputFormat.JSON:
-        click.echo(json.dumps([_json_of(rule) for rule in rules], indent=2))
+        print_json([_json_of(rule) for rule in rules])
     elif rules:
         print_table(
             ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"],

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from contextlib import aclosing
 from secrets import token_hex
 
@@ -23,10 +22,11 @@ from logmq.cli.backups import (
 )
 from logmq.cli.broker_options import server_option
 from logmq.cli.exits import ExitCode
+from logmq.cli.http_calls import over_http
 from logmq.cli.options import OutputFormat, format_option
-from logmq.cli.terminal import progress, visible_text
+from logmq.cli.terminal import print_json, progress, visible_text
 from logmq.client.address import Address
-from logmq.client.backups import backup_objects, backup_statistics
+from logmq.client.backups import backup_objects
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.storage.local.backup import restore as restoring
@@ -34,7 +34,7 @@ from logmq.storage.local.backup.catalog import list_objects
 from logmq.storage.local.backup.format import STATES, BackupError
 from logmq.storage.local.backup.ownership import check_generation, claim
 from logmq.storage.local.backup.stores import giving_up, open_to_write, prepare_to_write
-from logmq.wire.status import BackupStatistics
+from logmq.wire.http.broker import DESCRIBE_BACKUP
 
 
 @click.group(cls=CommandGroup, invoke_without_command=True, no_args_is_help=True)
@@ -90,9 +90,9 @@ def status(server: Address, url: str | None, output: OutputFormat) -> None:
     if url is not None:
         _show_stored(url, output)
         return
-    found = asyncio.run(_ask(server))
+    found = over_http(server, lambda link: link.call(DESCRIBE_BACKUP()))
     if output is OutputFormat.JSON:
-        click.echo(json.dumps(msgspec.to_builtins(found), indent=2))
+        print_json(msgspec.to_builtins(found))
     else:
         _print_facts(
             ("backup", found.url),
@@ -106,11 +106,6 @@ def status(server: Address, url: str | None, output: OutputFormat) -> None:
         raise SystemExit(ExitCode.REFUSED)
 
 
-async def _ask(server: Address) -> BackupStatistics:
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        return await backup_statistics(link)
-
-
 def _show_stored(url: str, output: OutputFormat) -> None:
     _, found = asyncio.run(open_point(url))
     point = found.point
@@ -118,7 +113,7 @@ def _show_stored(url: str, output: OutputFormat) -> None:
     size, problems = restoring.size_of(logs), [*found.problems, *restoring.describe_copied_damage(logs)]
     if output is OutputFormat.JSON:
         facts = {"url": url, "point_ms": point.time_ms, "earliest_ms": found.earliest_ms, "size_bytes": size}
-        click.echo(json.dumps({**facts, "problems": problems}, indent=2))
+        print_json({**facts, "problems": problems})
     else:
         _print_facts(
             ("backup", url),

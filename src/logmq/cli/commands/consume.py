@@ -29,6 +29,7 @@ from logmq.client.records import RecordStream, newest_record, takes_http
 from logmq.client.replies import Message, PartitionSummary
 from logmq.client.streams import MessageStream
 from logmq.model import Format
+from logmq.wire.http.records import KeyQuery
 
 _GARBAGE_THRESHOLD = 100_000
 """Messages form no reference cycles, and collecting garbage at the default threshold takes 25% of the CPU time."""
@@ -127,12 +128,12 @@ async def _newest(server: Address, target: Target, key: str, rendering: Renderin
     """Print the newest message with a key; nothing if the key was deleted, unless the format can say so."""
     async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
         by_broker = decoding is not None and await decoding.asks_broker(server, target.topic)
-        found = await newest_record(link, target.topic, target.index, key, decodes=by_broker)
+        found = await newest_record(link, target.topic, key, KeyQuery(target.index, decode=by_broker))
     if found is None:
         raise ServerError("NO_RECORD", f"there is no message with this key in {target.topic}")
-    index, record = found[0], from_http(target.topic, *found)
+    record = from_http(target.topic, found)
     shown = [record] if decoding is None else await decoding.decode([record])
-    sys.stdout.buffer.write(rendering.head + rendering.render(index, shown))
+    sys.stdout.buffer.write(rendering.head + rendering.render(found.partition, shown))
 
 
 async def _consume(stream: Stream, span: ReadSpan, printer: Printer, group: str | None, *, whole_topic: bool) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -11,31 +10,34 @@ from typing import Any
 
 import click
 import msgspec
+from msgspec import UNSET
 
 from logmq.cli import group_queues
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import Target, TopicName, server_option, target_argument
-from logmq.cli.details import (
-    GroupDetails,
-    OffsetDetails,
-    count_cell,
-    end_header,
-    group_details,
-    print_transactions,
-    request,
-)
-from logmq.cli.group_queues import STATES, group_argument, group_path, print_json
-from logmq.cli.interrupts import run
+from logmq.cli.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.group_queues import STATES, group_argument
+from logmq.cli.http_calls import call, over_http
 from logmq.cli.options import OutputFormat, ask_to_delete, format_option, yes_option
-from logmq.cli.terminal import Cell, print_table
+from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.client.connection import CONNECT_TIMEOUT_S, GroupDescription
+from logmq.client.connection import GroupDescription
 from logmq.client.errors import ServerError
-from logmq.client.http_link import HttpLink
-from logmq.client.listings import ListedGroup, NoListing, listed_groups
+from logmq.client.listings import NoListing, listed_groups
 from logmq.client.replies import PartitionSummary
 from logmq.model import TopicPartition
+from logmq.wire.http.groups import (
+    DESCRIBE_GROUP,
+    SET_OFFSETS,
+    GroupAnswer,
+    GroupJobs,
+    GroupLine,
+    NewOffset,
+    NewOffsets,
+    OffsetAnswer,
+)
+from logmq.wire.http.queues import DELETE_QUEUE, LIST_QUEUES_OF_GROUP
 
 
 @click.group(cls=CommandGroup)
@@ -76,16 +78,11 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
 
 def _listed(server: Address) -> list[dict[str, Any]]:
     """The fields of each group: without its lag if the port accepts only the text protocol."""
-
-    async def listed() -> list[ListedGroup]:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-            return await listed_groups(link)
-
     try:
         return [
-            {"name": each.name, "state": each.state, "members": each.members, "lag": each.lag, **_lag_json(each)}
-            | ({} if each.jobs is None else {"jobs": msgspec.structs.asdict(each.jobs)})
-            for each in run(listed())
+            {"name": each.group, "state": each.state, "members": each.member_count, "lag": each.lag, **_lag_json(each)}
+            | ({} if each.jobs is UNSET else {"jobs": _jobs_json(each.jobs)})
+            for each in over_http(server, listed_groups)
         ]
     except NoListing:
         with Client(server) as client:
@@ -100,8 +97,8 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
     """Show a group's members, offsets and lag, or its queues."""
     with Client(server) as client:
         description = client.group(name)
-    details = group_details(server, name)
-    if details is not None and details.has_queues:
+    details = details_of(server, DESCRIBE_GROUP(group=name))
+    if details is not None and details.type == "share":
         _describe_queues(server, description, output)
         return
     if output is OutputFormat.JSON:
@@ -114,10 +111,11 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
 
 def _describe_queues(server: Address, description: GroupDescription, output: OutputFormat) -> None:
     name = description.summary.name
-    queues = group_queues.queues_of(server, name)
+    request = LIST_QUEUES_OF_GROUP(group=name)
     if output is OutputFormat.JSON:
-        print_json(_description_json(description) | {"queues": queues})
+        print_json(_description_json(description) | {"queues": call(server, request.with_answer(dict))["queues"]})
         return
+    queues = call(server, request).queues
     click.echo(f"group {name}, queues: {len(queues)}\n")
     group_queues.print_queues(queues)
     if description.members:
@@ -169,14 +167,14 @@ def delete(name: str, topic: str | None, yes: bool, server: Address) -> None:
         with Client(server) as client:
             client.forget(name)
     else:
-        request(server, f"{group_path(name)}/queues/{topic}", "DELETE")
+        call(server, DELETE_QUEUE(group=name, topic=topic))
     click.echo(f"deleted {what}", err=True)
 
 
 def _has_queues(server: Address, name: str) -> bool:
     with suppress(ServerError):  # the group is new, or may not be described
-        details = group_details(server, name)
-        return details is not None and details.has_queues
+        details = details_of(server, DESCRIBE_GROUP(group=name))
+        return details is not None and details.type == "share"
     return False
 
 
@@ -193,9 +191,9 @@ def _offset(topic: str, partition: PartitionSummary, text: str) -> int:
 
 def _commit_together(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> bool:
     """Commit the offsets of several partitions, all or none. Returns False if the port has no HTTP to do that."""
-    body = {"offsets": [{"topic": topic, "partition": index, "offset": offset} for index, offset in offsets.items()]}
+    body = NewOffsets([NewOffset(topic, index, offset) for index, offset in offsets.items()])
     with suppress(NoListing):
-        request(server, f"{group_path(name)}/offsets", "PUT", json.dumps(body).encode())
+        call(server, SET_OFFSETS(body, group=name))
         return True
     return False
 
@@ -203,19 +201,24 @@ def _commit_together(server: Address, name: str, topic: str, offsets: Mapping[in
 # -- output ------------------------------------------------------------------------------------------------------------
 
 
-def _lag_json(lag: ListedGroup | GroupDetails | OffsetDetails) -> dict[str, Any]:
+def _lag_json(lag: GroupLine | GroupAnswer | OffsetAnswer) -> dict[str, Any]:
     return {"lag_messages": lag.lag_records, "lag_messages_exact": lag.lag_records_exact, "lag_bytes": lag.lag_bytes}
 
 
+def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
+    counts = {state: getattr(jobs, state) for state in STATES}
+    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count}
+
+
 def _lag_text(lag: Mapping[str, Any]) -> str:
-    """`15 messages`, `120 bytes` or both. Earlier brokers report only `lag`, which has no unit."""
+    """`15 messages`, `120 bytes` or both. Older brokers report only `lag`, which has no unit."""
     counts = {"message": count_cell(lag["lag_messages"], exact=lag["lag_messages_exact"]), "byte": lag["lag_bytes"]}
     spec = "," if sys.stdout.isatty() else ""
     parts = [f"{count:{spec}} {unit}{'' if count == 1 else 's'}" for unit, count in counts.items() if count is not None]
     return " and ".join(parts) or f"{lag.get('lag', 0):{spec}}"
 
 
-def _print_description(description: GroupDescription, details: GroupDetails | None) -> None:
+def _print_description(description: GroupDescription, details: GroupAnswer | None) -> None:
     summary = description.summary
     lag = "" if details is None else f", lag: {_lag_text(_lag_json(details))}"
     click.echo(f"group {summary.name}, {summary.state}, members: {summary.member_count}{lag}\n")
@@ -239,7 +242,7 @@ def _print_members(description: GroupDescription) -> None:
     print_table(["CLIENT", "HOST", "READS", "MEMBER"], members)
 
 
-def _offset_row(each: OffsetDetails) -> Sequence[Cell]:
+def _offset_row(each: OffsetAnswer) -> Sequence[Cell]:
     place = (each.topic, each.partition, each.offset, each.last_stable_offset)
     if each.lag_bytes is not None:
         return (*place, each.lag_bytes, "bytes")
@@ -288,7 +291,7 @@ def _description_json(description: GroupDescription) -> dict[str, object]:
     }
 
 
-def _details_json(details: GroupDetails) -> dict[str, object]:
+def _details_json(details: GroupAnswer) -> dict[str, object]:
     offsets = [
         {
             "topic": each.topic,

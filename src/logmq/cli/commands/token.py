@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 
 import click
@@ -10,7 +9,7 @@ import click
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.options import OutputFormat, Quantity, format_option, show_time
-from logmq.cli.terminal import print_table
+from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.replies import TokenSummary
@@ -33,7 +32,7 @@ def list_tokens(server: Address, output: OutputFormat) -> None:
     with Client(server) as client:
         tokens = client.tokens()
     if output is OutputFormat.JSON:
-        click.echo(json.dumps([_json_of(token) for token in tokens], indent=2))
+        print_json([_json_of(token) for token in tokens])
     elif tokens:
         rows = [(each.user, each.name, show_time(each.created_ms), _expires(each)) for each in tokens]
         print_table(["USER", "TOKEN", "CREATED", "VALID UNTIL"], rows)

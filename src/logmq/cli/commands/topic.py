@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -11,8 +10,8 @@ import msgspec
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.details import PartitionDetails, TopicDetails, count_cell, end_header, print_transactions, topic_details
-from logmq.cli.interrupts import run
+from logmq.cli.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.http_calls import over_http
 from logmq.cli.options import (
     OneOf,
     OutputFormat,
@@ -22,16 +21,15 @@ from logmq.cli.options import (
     settings_option,
     yes_option,
 )
-from logmq.cli.terminal import Cell, print_table
+from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.cli.topic_copy import convert, copy
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
-from logmq.client.http_link import HttpLink
-from logmq.client.listings import ListedTopic, NoListing, listed_topics
-from logmq.client.records import delete_records
+from logmq.client.connection import TopicDescription
+from logmq.client.listings import NoListing, listed_topics
 from logmq.client.replies import SettingValue
 from logmq.model import INTERNAL_TOPICS, Format
+from logmq.wire.http.topics import DESCRIBE_TOPIC, EMPTY_TOPIC, PartitionAnswer, TopicAnswer
 
 
 @click.group(cls=CommandGroup)
@@ -47,7 +45,7 @@ def list_topics(every: bool, server: Address, output: OutputFormat) -> None:
     """List the topics."""
     topics = _listed(server, every=every)
     if output is OutputFormat.JSON:
-        _print_json(topics)
+        print_json(topics)
     elif topics:
         _print_list(topics)
     else:
@@ -56,23 +54,18 @@ def list_topics(every: bool, server: Address, output: OutputFormat) -> None:
 
 def _listed(server: Address, *, every: bool) -> list[dict[str, Any]]:
     """The fields of each topic: without messages and size if the port accepts only the text protocol."""
-
-    async def listed() -> list[ListedTopic]:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-            return await listed_topics(link, internal=every)
-
     try:
         return [
             {
                 "name": t.name,
-                "partitions": t.partitions,
+                "partitions": t.partition_count,
                 "format": t.format,
-                "messages": t.records,
+                "messages": t.record_count,
                 "size_bytes": t.size_bytes,
                 "messages_exact": t.record_count_exact,
                 "compacted": t.compacted,
             }
-            for t in run(listed())
+            for t in over_http(server, lambda link: listed_topics(link, internal=every))
         ]
     except NoListing:
         with Client(server) as client:
@@ -118,9 +111,9 @@ def describe(topic: str, server: Address, output: OutputFormat) -> None:
     """Show a topic's settings, partitions and open transactions."""
     with Client(server) as client:
         description = client.describe(topic)
-    details = topic_details(server, topic)
+    details = details_of(server, DESCRIBE_TOPIC(topic=topic))
     if output is OutputFormat.JSON:
-        _print_json(_description_json(description) | ({} if details is None else _details_json(details)))
+        print_json(_description_json(description) | ({} if details is None else _details_json(details)))
     else:
         _print_description(description, details)
 
@@ -173,12 +166,7 @@ def empty(topic: str, yes: bool, server: Address) -> None:
     """Permanently delete all messages of a topic, but keep the topic."""
     if not yes:
         ask_to_delete(f"all messages of topic {topic}")
-
-    async def delete_all() -> None:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-            await delete_records(link, topic)
-
-    run(delete_all())
+    over_http(server, lambda link: link.call(EMPTY_TOPIC(topic=topic)))
     click.echo(f"emptied topic {topic}", err=True)
 
 
@@ -205,7 +193,7 @@ def _print_list(topics: Sequence[dict[str, Any]]) -> None:
     print_table(headers, rows)
 
 
-def _print_description(description: TopicDescription, details: TopicDetails | None) -> None:
+def _print_description(description: TopicDescription, details: TopicAnswer | None) -> None:
     compacted = ", compacted" if details is not None and details.compacted else ""
     click.echo(f"topic {description.name}, format {description.format}{compacted}\n")
     settings = [(each.name, _shown(each), each.origin) for each in description.settings]
@@ -227,7 +215,7 @@ def _print_description(description: TopicDescription, details: TopicDetails | No
     print_transactions(transactions)
 
 
-def _partition_row(each: PartitionDetails) -> Sequence[Cell]:
+def _partition_row(each: PartitionAnswer) -> Sequence[Cell]:
     messages = count_cell(each.record_count, exact=each.record_count_exact)
     return each.partition, each.log_start_offset, each.last_stable_offset, each.size_bytes, each.segment_count, messages
 
@@ -265,7 +253,7 @@ def _description_json(description: TopicDescription) -> dict[str, object]:
     }
 
 
-def _details_json(details: TopicDetails) -> dict[str, object]:
+def _details_json(details: TopicAnswer) -> dict[str, object]:
     return {
         "compacted": details.compacted,
         "partitions": [
@@ -284,7 +272,3 @@ def _details_json(details: TopicDetails) -> dict[str, object]:
         ],
         "open_transactions": msgspec.to_builtins(details.open_transactions),
     }
-
-
-def _print_json(document: object) -> None:
-    click.echo(json.dumps(document, indent=2))

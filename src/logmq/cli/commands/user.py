@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -15,7 +14,7 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.options import PATH, OutputFormat, ask_to_delete, format_option, show_time, yes_option
 from logmq.cli.passwords import new_password
-from logmq.cli.terminal import print_table
+from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.replies import UserSummary
@@ -58,7 +57,7 @@ def list_users(server: Address, data_dir: Path | None, cluster: str | None, outp
         with Client(server) as client:
             users = client.users()
     if output is OutputFormat.JSON:
-        click.echo(json.dumps([_json_of(user) for user in users], indent=2))
+        print_json([_json_of(user) for user in users])
     elif users:
         rows = [(user.name, user.role, ", ".join(user.mechanisms), show_time(user.created_ms)) for user in users]
         print_table(["USER", "ROLE", "MECHANISMS", "CREATED"], rows)

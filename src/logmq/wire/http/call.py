@@ -11,6 +11,7 @@ from msgspec import Struct
 from logmq.model import check_topic_name
 
 A = TypeVar("A")
+B = TypeVar("B")
 
 
 class Query(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -24,6 +25,10 @@ class HttpRequest(Struct, Generic[A], frozen=True):
     target: str
     body: bytes
     answer: type[A] | None
+
+    def with_answer(self, kind: type[B]) -> HttpRequest[B]:
+        """The same request, with its response decoded as another type, such as `dict` to keep all that was sent."""
+        return HttpRequest(self.method, self.target, self.body, kind)
 
 
 class Call(Struct, Generic[A], frozen=True):

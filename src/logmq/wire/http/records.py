@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from binascii import a2b_base64
 from typing import Annotated, Any, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType, field
@@ -67,6 +68,15 @@ class RecordAnswer(Struct, frozen=True):
     """Of key, value and headers."""
     decoded: DecodedAnswer | UnsetType = UNSET
     """If the request asks for it."""
+
+
+def bytes_of(field: str | Base64 | dict[str, str] | None) -> bytes | None:
+    """The bytes of a record's key, value or header. A binary value is a `dict`, since its type is any JSON."""
+    if isinstance(field, str):
+        return field.encode()
+    if isinstance(field, dict):
+        return a2b_base64(field["base64"])
+    return None if field is None else field.base64
 
 
 class DecodingQuery(Query, frozen=True, kw_only=True):

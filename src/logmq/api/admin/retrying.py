@@ -1,0 +1,83 @@
+"""Sends HTTP requests to any broker, and retries them until the client's deadline without making a change twice."""
+
+from __future__ import annotations
+
+from secrets import token_hex
+from typing import Any, TypeVar
+
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.retry import is_in_doubt
+from logmq.client.errors import ServerError
+from logmq.errors import LogMQError, UnknownGroup, UnknownQueue, UnknownTopic
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.queues import QueueAnswer
+from logmq.wire.http.topics import TopicAnswer
+
+A = TypeVar("A")
+
+_MISSING, _HIDDEN = -1, -2
+
+
+class RetryingCaller:
+    """Sends the requests of one operation, one at a time. `action` completes the sentence "cannot ..."."""
+
+    def __init__(self, cluster: ClusterClient, action: str) -> None:
+        self._cluster = cluster
+        self._retry = cluster.retry(action)
+
+    async def call(self, request: HttpRequest[A]) -> A:
+        """Send a request that is safe to repeat, and return its response.
+
+        All attempts have the same `Idempotency-Key`, by which a queue recognizes a repeated request.
+        """
+        key = "" if request.method == "GET" else token_hex(16)
+        self._retry.restart()
+        return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key))
+
+    async def call_once(
+        self, request: HttpRequest[Any], describe: HttpRequest[Any], *repeated: type[LogMQError]
+    ) -> None:
+        """Create or delete something, and recognize it if an attempt whose response was lost has already done so.
+
+        `repeated` are the errors with which the broker refuses to do it twice. It also raises them if there was nothing
+        to do in the first place, so the thing is looked up with `describe` before the first attempt.
+        """
+        retry, deletes, before = self._retry, request.method == "DELETE", None
+
+        async def attempt(timeout_s: float) -> None:
+            nonlocal before
+            if before is None or retry.in_doubt:
+                now = await self._identity(describe, timeout_s)
+                before = now if before is None else before
+                if deletes and before >= 0 and now not in {before, _HIDDEN}:
+                    return  # it is gone, and a successor must not be deleted
+            was_in_doubt = retry.in_doubt
+            try:
+                await self._attempt(request, timeout_s)
+            except repeated:
+                had_work = before == _HIDDEN or (before != _MISSING) == deletes
+                if not (was_in_doubt and had_work):
+                    raise
+
+        await retry.run(attempt)
+
+    async def _attempt(self, request: HttpRequest[A], timeout_s: float, key: str = "") -> A:
+        try:
+            async with self._cluster.http(timeout_s) as link:
+                return await link.call(request, idempotency_key=key)
+        except LogMQError as error:
+            self._retry.in_doubt |= request.method != "GET" and is_in_doubt(error)
+            raise
+
+    async def _identity(self, describe: HttpRequest[Any], timeout_s: float) -> int:
+        """A number that tells a topic or a queue from its successor; 0 for a group; or `_MISSING` or `_HIDDEN`."""
+        async with self._cluster.http(timeout_s) as link:
+            try:
+                found = await link.call(describe)
+            except (UnknownTopic, UnknownGroup, UnknownQueue):
+                return _MISSING
+            except ServerError:
+                return _HIDDEN
+        if isinstance(found, TopicAnswer):
+            return found.created_ms
+        return found.version if isinstance(found, QueueAnswer) else 0

@@ -1,0 +1,30 @@
+"""Follows long calls that report their progress as Server-Sent Events: copies and conversions of topics."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import TypeVar
+
+from logmq.client.errors import ProtocolViolation
+from logmq.client.http_link import HttpLink, refusal_in
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.decoding import decode_answer
+
+A = TypeVar("A")
+
+
+async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGenerator[A, None]:
+    """Send a request, and yield its progress until the broker has finished. Closing the iterator early disconnects.
+
+    Durability: once the iteration ends. Raises: RequestRefused, CannotConnect, ConnectionLost.
+    """
+    assert request.answer is not None
+    async with aclosing(link.events(request)) as events:
+        async for name, data in events:
+            if name == "problem":
+                raise refusal_in(data)
+            yield decode_answer(data, request.answer)
+            if name == "end":
+                return
+    raise ProtocolViolation("the broker stopped reporting progress before it had finished")

@@ -1,0 +1,87 @@
+"""Decodes the responses of the HTTP API, also those of older and newer brokers.
+
+The types describe what this version sends. A newer broker may add fields, which are ignored, and values of
+enumerations, which are kept as strings. An older broker lacks some fields. They are filled in:
+
+- a field that had another name gets the value that it has under that name;
+- a field such as `lag_records_exact` is true, because older brokers report no estimates;
+- any other field is None if it can be, and otherwise zero or empty.
+
+So a field can be added to a response without any change to the clients.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from functools import cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+
+import msgspec
+from msgspec import Raw, Struct, UnsetType
+
+A = TypeVar("A")
+
+_FORMER_NAMES = {"last_stable_offset": "high_watermark", "log_end_offset": "high_watermark"}
+_fields_of = cache(msgspec.structs.fields)
+
+
+def decode_answer(data: bytes | Raw, kind: type[A]) -> A:
+    """Decode a response, or a part of one. Raises: msgspec.DecodeError: no broker would send this."""
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except msgspec.ValidationError:
+        adapted: A | None = _adapted(data, _essence(kind))
+        if adapted is None:
+            raise
+        return adapted
+
+
+def _adapted(data: bytes | Raw, kind: Any) -> Any:
+    """Decode JSON that does not quite have its type, one level at a time. Returns None if it is something else."""
+    if _is_choice(kind):
+        return msgspec.json.decode(data, type=str)
+    if get_origin(kind) is list:
+        return [decode_answer(item, get_args(kind)[0]) for item in msgspec.json.decode(data, type=list[Raw])]
+    if _is_struct(kind):
+        given = msgspec.json.decode(data, type=dict[str, Raw])
+        return None if given.keys().isdisjoint(kind.__struct_encode_fields__) else _struct(kind, given)
+    return None
+
+
+def _struct(kind: Any, given: dict[str, Raw]) -> Any:
+    values = {}
+    for field in _fields_of(kind):
+        name = field.encode_name if field.encode_name in given else _FORMER_NAMES.get(field.encode_name)
+        if name in given:
+            values[field.name] = decode_answer(given[name], field.type)
+        elif field.required:
+            values[field.name] = True if field.name.endswith("_exact") else _empty(field.type)
+    return kind(**values)
+
+
+def _empty(kind: Any) -> Any:
+    """The value of a missing field."""
+    if kind is Any or NoneType in get_args(kind):
+        return None
+    kind = _essence(kind)
+    if _is_struct(kind):
+        return _struct(kind, {})
+    return "" if _is_choice(kind) else kind()
+
+
+def _essence(kind: Any) -> Any:
+    """A type without its annotations. Of a union, the last alternative other than None and UNSET."""
+    if get_origin(kind) is Annotated:
+        return _essence(get_args(kind)[0])
+    if get_origin(kind) in {Union, UnionType}:
+        return _essence([one for one in get_args(kind) if one not in {NoneType, UnsetType}][-1])
+    return kind
+
+
+def _is_struct(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, Struct)
+
+
+def _is_choice(kind: Any) -> bool:
+    return get_origin(kind) is Literal or (isinstance(kind, type) and issubclass(kind, Enum))

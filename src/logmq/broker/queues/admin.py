@@ -122,12 +122,12 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
         for offset in sorted([offset for offset in jobs.running if offset >= start]):
             id, lock = JobId(index, offset), jobs.running[offset]
             worker = lock.workers.get(offset, lock.worker)
-            expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.errors.get(id, "")
+            expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.state.errors.get(id, "")
             yield JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms)
     else:
         for offset, time_ms, attempts in merge(*[one.entries(start) for one in _lists(served, index, {state})]):
             id = JobId(index, offset)
-            yield JobReport(id, state, attempts, time_ms, error=queue.errors.get(id, "") if attempts else "")
+            yield JobReport(id, state, attempts, time_ms, error=queue.state.errors.get(id, "") if attempts else "")
 
 
 def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[JobList]:

@@ -47,7 +47,6 @@ from logmq.errors import (
 from logmq.limits import (
     JOB_ENDINGS_KEPT_MAX,
     JOB_ENDINGS_KEPT_MS,
-    JOB_ERRORS_KEPT_MAX,
     JOB_REASON_SIZE_MAX,
     JOB_REASON_SIZE_MIN,
     JOB_REASONS_SIZE,
@@ -128,8 +127,6 @@ class Queue:
         self.counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
-        self.errors: dict[JobId, str] = {}
-        """Why the last attempt failed, for the jobs that failed most recently."""
         self.order: dict[int, KeyOrder] | None = None
         """By partition. None unless the group runs keys in order and reading the keys has begun."""
         self.waiters: dict[asyncio.Future[bool], TakeRequest] = {}
@@ -170,7 +167,7 @@ class Queue:
         self.closed = error
         self._drop_chains()
         _free_in_turns(list(self.state.dedup_ids.shards.values()))
-        for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.errors):
+        for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
             memory.clear()
         if self._timer is not None:
             self._timer.cancel()
@@ -556,13 +553,12 @@ class Queue:
                 exhausted.append(offset)
                 continue
             jobs.append(offset, failed_ms + (self._backoff_ms(attempts) if delay_ms is None else delay_ms), attempts)
-            self._note_error(JobId(lock.partition, offset), reason)
         if exhausted:
             self._fail(lock, exhausted, reason)
         if jobs.offsets:
             self.counters.retried += len(jobs.offsets)
             is_delayed = max(jobs.values) > failed_ms
-            self.log.change(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed))
+            self.log.change(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed, shortened(reason, 1)))
             if is_delayed:
                 self.note_due(min(jobs.values))
 
@@ -583,12 +579,6 @@ class Queue:
         self.log.change(Failed(self.state.number, lock.partition, failures))
         self._unblock(lock.partition, offsets)
         self.on_failed()
-
-    def _note_error(self, id: JobId, reason: str) -> None:
-        self.errors.pop(id, None)
-        self.errors[id] = reason
-        if len(self.errors) > JOB_ERRORS_KEPT_MAX:
-            del self.errors[next(iter(self.errors))]
 
     def _count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
         duration_s = max(0, ended_ms - lock.started_ms) / 1000

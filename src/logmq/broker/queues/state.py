@@ -21,13 +21,14 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
-from logmq.limits import JOB_ENDINGS_KEPT_MAX
-from logmq.wire.jobs import JobState, Outcome
+from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 _ITEMS_PER_ROW = 5_000
+_ERRORS_PER_ROW = 50
 _RESULTS_MAX = 100
 _TOKEN_RANGES_MAX = 32
 """A queue starts a new range each time it is loaded."""
@@ -176,6 +177,7 @@ class Scanned(_Change, frozen=True, tag=4):
     """Each of these three replaces what the state has, unless it is None."""
     endings: list[Ending] = []
     results: dict[str, int] = {}
+    errors: list[tuple[JobId, str]] = []
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -191,6 +193,8 @@ class Requeued(_Change, frozen=True, tag=6):
     jobs: bytes
     """Packed `Columns`, with the time at which each is ready."""
     is_delayed: bool
+    error: str | None = None
+    """Why their last attempt failed, if that is why they wait."""
 
 
 class Finished(_Change, frozen=True, tag=7):
@@ -368,6 +372,8 @@ class QueueState:
         """The attempts that failed last, by token and offset. They tell a repeated acknowledgement from a late one."""
         self.results: dict[str, int] = {}
         """How many jobs the last requests have retried or cancelled, by their ids."""
+        self.errors: dict[JobId, str] = {}
+        """Why the last attempt failed, for the jobs that failed most recently."""
 
     def has_had_token(self, token: int) -> bool:
         """Whether a lock of this queue is known to have had this token."""
@@ -407,6 +413,9 @@ class QueueState:
                 jobs, columns = self.partitions[change.partition], Columns.unpack(change.jobs)
                 jobs.take_out(columns.offsets.tolist())
                 (jobs.delayed if change.is_delayed else jobs.ready).add(columns)
+                if change.error is not None:
+                    for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:
+                        self._note_error(JobId(change.partition, offset), change.error)
             case Failed():
                 self.partitions[change.partition].take_out(list(change.failures))
                 self.partitions[change.partition].failed.update(change.failures)
@@ -441,6 +450,14 @@ class QueueState:
             self.endings[ending.token, ending.offset] = ending
             if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
                 self.endings.popitem(last=False)
+        for id, error in change.errors:
+            self._note_error(id, error)
+
+    def _note_error(self, id: JobId, error: str) -> None:
+        self.errors.pop(id, None)
+        self.errors[id] = error
+        if len(self.errors) > JOB_ERRORS_KEPT_MAX:
+            del self.errors[next(iter(self.errors))]
 
     def _finish(self, jobs: PartitionState, offsets: list[int]) -> None:
         self._forget(jobs, offsets)
@@ -495,6 +512,7 @@ class QueueState:
             self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
             self.tokens = []
             self.endings.clear()
+        self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}
         jobs.cursor, self.version = change.offset, change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
@@ -502,13 +520,20 @@ class QueueState:
         number = self.number
         first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
         partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
-        cursor = self.partitions[0].cursor if self.dedup_ids or self.settings or self.endings or self.results else 0
+        errors = [one for one in self.errors.items() if self._is_unfinished(one[0])]
+        has_more = self.dedup_ids or self.settings or self.endings or self.results or errors
+        cursor = self.partitions[0].cursor if has_more else 0
         pieces = chain(*map(_in_pieces, self.dedup_ids.shards.values()))
         ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in pieces)
         last: list[Change] = [] if self.settings is None else [Scanned(number, 0, cursor, settings=self.settings)]
         if self.endings or self.results:
             last.append(Scanned(number, 0, cursor, endings=list(self.endings.values()), results=self.results))
+        starts = range(0, len(errors), _ERRORS_PER_ROW)
+        last += [Scanned(number, 0, cursor, errors=errors[at : at + _ERRORS_PER_ROW]) for at in starts]
         return chain([first], *partitions, ids, last, [Moving(number, self.move)])
+
+    def _is_unfinished(self, id: JobId) -> bool:
+        return id.partition in self.partitions and self.partitions[id.partition].state_of(id.offset) is not None
 
 
 def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Change]:

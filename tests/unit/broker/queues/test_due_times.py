@@ -190,6 +190,17 @@ async def test_cancelling_all_includes_the_unread_backlog(
     assert (await rig.report()).delayed == left[1]
 
 
+@on_both_engines
+async def test_the_last_error_of_a_job_survives_a_restart(rig: Rig) -> None:
+    """Also after a crash or a failover."""
+    await rig.create()
+    await rig.send(b"a")
+    await rig.ack(*await rig.take(), outcome=Outcome.RETRY, duration_ms=600_000, reason="timeout")
+    await rig.restart(crash=True)
+    (delayed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DELAYED)
+    assert delayed.error == "timeout"
+
+
 @on_one_broker
 async def test_lists_show_each_state(rig: Rig) -> None:
     """With the worker, the times, the last error and the message, page by page."""

@@ -13,11 +13,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from uuid import uuid4
 
+import httpx
 import pytest
 from confluent_kafka import Consumer, Producer
 from tests.integration import stored_queue
 from tests.integration.broker import BrokerProcess, environment, logmq
 from tests.integration.cluster.processes import Etcd
+
+from logmq.limits import GROUP_PARTITION_COUNT
 
 
 @dataclass
@@ -82,10 +85,15 @@ def consume(broker: BrokerProcess, count: int) -> list[int]:
         consumer.close()
 
 
-def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
-    """Records, offsets, queues and plain topics are there; the group reads on where it was, both times."""
+def stream_url(broker: BrokerProcess) -> str:
+    return f"http://{address(broker)}/streams/chat"
+
+
+def test_groups_queues_and_streams_continue_in_the_cluster_and_back(place: Place) -> None:
+    """The group continues where it was, both times. In the cluster, groups and queues have several coordinators."""
     with place.local() as broker:
         stored_queue.fill(broker)
+        httpx.put(stream_url(broker), json=["hello"]).raise_for_status()
         produce(broker, 0, 500)
         assert consume(broker, 200) == list(range(200))
         for topic, message in (("lines", "hello"), ("converted", "old")):
@@ -103,6 +111,9 @@ def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
     assert "copied and compared" in printed
     with place.clustered() as broker:
         stored_queue.check(broker)
+        for table in ("__consumer_offsets", "__share_group_state"):
+            assert len(stored_queue.get(broker.port, f"/topics/{table}")["partitions"]) == GROUP_PARTITION_COUNT
+        assert httpx.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
         produce(broker, 500, 100)
         assert consume(broker, 300) == list(range(200, 500))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
@@ -117,13 +128,14 @@ def test_a_group_goes_on_in_the_cluster_and_back(place: Place) -> None:
     assert code == 0, printed
     with place.local("back") as broker:
         stored_queue.check(broker)
+        assert httpx.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
         assert consume(broker, 100) == list(range(500, 600))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
 
 
 @pytest.mark.long
-def test_what_is_killed_goes_on(place: Place) -> None:
-    """kill -9 in the middle: no broker starts on the half, the same command carries it through."""
+def test_a_killed_migration_resumes(place: Place) -> None:
+    """After kill -9 in the middle of the copy, the same command completes it."""
     with place.local() as broker:
         lines = b"x" * 1000 + b"\n"
         command = [sys.executable, "-m", "logmq", "produce", "--server", address(broker), "lines"]
@@ -157,7 +169,7 @@ def test_what_is_killed_goes_on(place: Place) -> None:
 
 
 @pytest.mark.parametrize("direction", ["to-cluster", "to-local"])
-def test_a_source_that_is_none_is_explained(place: Place, direction: str) -> None:
+def test_a_missing_or_empty_source_is_reported(place: Place, direction: str) -> None:
     """No data directory, or a cluster that holds nothing."""
     code, printed = place.migrate(direction)
     assert code == 1

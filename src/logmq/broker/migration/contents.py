@@ -65,20 +65,26 @@ async def stretches(
     bounds = store.bounds(partition)
     found: list[Stretch] = []
     async for piece in pieces(store, partition, bounds.log_start_offset, bounds.high_watermark):
-        last = found[-1] if found else None
-        if isinstance(piece, Lost):
-            follows = last is not None and last.crc is None
-            new = Stretch(piece.first_offset, piece.next_offset, None)
-        else:
+        if not isinstance(piece, Lost):
             see(piece)
-            follows = last is not None and last.crc is not None and last.next_offset == piece.first_offset
-            before = last.crc or 0 if last is not None and follows else 0
-            new = Stretch(piece.first_offset, piece.next_offset, crc32c(_without_epochs(piece), before))
-        if last is not None and follows:
-            found[-1] = Stretch(last.first_offset, new.next_offset, new.crc)
-        else:
-            found.append(new)
+        add_piece(found, piece)
     return found
+
+
+def add_piece(found: list[Stretch], piece: Chunk | Lost) -> None:
+    """Extend the last stretch by the next piece of a partition, or begin a new one."""
+    last = found[-1] if found else None
+    if isinstance(piece, Lost):
+        follows = last is not None and last.crc is None
+        new = Stretch(piece.first_offset, piece.next_offset, None)
+    else:
+        follows = last is not None and last.crc is not None and last.next_offset == piece.first_offset
+        before = last.crc or 0 if last is not None and follows else 0
+        new = Stretch(piece.first_offset, piece.next_offset, crc32c(_without_epochs(piece), before))
+    if last is not None and follows:
+        found[-1] = Stretch(last.first_offset, new.next_offset, new.crc)
+    else:
+        found.append(new)
 
 
 def _without_epochs(chunk: Chunk) -> Octets:

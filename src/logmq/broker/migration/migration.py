@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from logmq.broker.migration import MARK
 from logmq.broker.migration.contents import SeenProducers, Stretch, stretches
 from logmq.broker.migration.copying import Copy
+from logmq.broker.migration.spreading import TABLES, Spread
 from logmq.errors import MigrationRefused
 from logmq.model import Format, SettingValue, TopicMetadata, TopicPartition
 from logmq.records import frames
@@ -67,9 +68,11 @@ class LostRange:
 class Migration:
     """A migration from one side to the other. The source stays as it is, except that one producer id is taken."""
 
-    def __init__(self, source: Side, target: Side) -> None:
+    def __init__(self, source: Side, target: Side, table_partition_count: int = 1) -> None:
+        """Tables of groups, transactions and queues that have one partition get `table_partition_count` of them."""
         self._source = source
         self._target = target
+        self._table_partition_count = table_partition_count
 
     async def begin(self) -> None:
         """Check that the target may be filled, mark it, and create the topics.
@@ -90,6 +93,15 @@ class Migration:
         held = {topic.name: topic for topic in await self._target.meta.topics()}
         for topic in topics:
             await self._enter(topic, held.get(topic.name))
+        for topic in filter(self._is_spread, topics):  # last, so that the new logs get ids that the source has not used
+            grown = await self._target.meta.add_partitions(topic.name, self._table_partition_count)
+            await self._target.store.create(specs_of(grown, first=held.get(topic.name, topic).partition_count))
+
+    def _is_spread(self, topic: TopicMetadata) -> bool:
+        return topic.name in TABLES and topic.partition_count == 1 < self._table_partition_count
+
+    def _spread(self, topic: TopicMetadata) -> Spread:
+        return Spread(self._source.store, self._target.store, topic.name, self._table_partition_count)
 
     async def _enter(self, topic: TopicMetadata, held: TopicMetadata | None) -> None:
         """Create a topic in the target, or update it, with its current settings in the source, except that nothing
@@ -116,6 +128,7 @@ class Migration:
     async def _goes_on(self, topics: Sequence[TopicMetadata], source_id: str) -> bool:
         """Whether the target holds the remains of an interrupted run of this same migration."""
         held = {topic.name: topic for topic in await self._target.meta.topics()}
+        owners = {log_id: topic.name for topic in held.values() for log_id in topic.log_ids}
         if held.pop(MARK, None) is None:
             return False
         chunk = await self._target.store.read(_MARK_PARTITION, 0, _MARK_SIZE_MAX)
@@ -126,9 +139,13 @@ class Migration:
         if marked is None or marked["source"] != source_id:
             raise MigrationRefused("the target holds an interrupted migration of another source: choose an empty one")
         known = {topic.name: topic for topic in topics}
+        changed = [one.name for one in topics if any(owners.get(id, one.name) != one.name for id in one.log_ids)]
         for name, topic in held.items():
-            if name not in known or known[name].log_ids != topic.log_ids:
-                raise MigrationRefused(f"topic {name!r} of the source has changed since the interruption: start over")
+            copied = topic.log_ids[:1] if name in known and self._is_spread(known[name]) else topic.log_ids
+            if name not in known or known[name].log_ids != copied:
+                changed.append(name)
+        if changed:
+            raise MigrationRefused(f"topic {changed[0]!r} of the source has changed since the interruption: start over")
         return True
 
     async def _clear(self) -> None:
@@ -162,6 +179,9 @@ class Migration:
     async def copy(self, advance: Advance) -> None:
         """Copy all partitions, each from where its copy ends. Raises: LogMQError: from either store."""
         for topic in await self._source.topics():
+            if self._is_spread(topic):
+                await self._spread(topic).run(advance)
+                continue
             for partition in topic.partitions():
                 await Copy(self._source.store, self._target.store, partition, topic.format, advance).run()
 
@@ -182,6 +202,9 @@ class Migration:
 
     async def _compare(self, topic: TopicMetadata, partition: TopicPartition, advance: Advance) -> list[Stretch]:
         source, target = self._source.store, self._target.store
+        if self._is_spread(topic):
+            await self._spread(topic).compare(advance)
+            return await stretches(source, partition)
         seen = SeenProducers()
 
         def see(chunk: Chunk) -> None:

@@ -17,6 +17,7 @@ from logmq.cli.storage_options import cluster_option, data_dir_option, objects_o
 from logmq.cli.terminal import print_table, progress
 from logmq.config import Config
 from logmq.errors import MigrationRefused, UnreadableDirectory
+from logmq.limits import GROUP_PARTITION_COUNT
 from logmq.model import INTERNAL_TOPICS
 
 if TYPE_CHECKING:
@@ -172,7 +173,7 @@ async def _copy_and_compare(source: _Location, target: _Location) -> list[LostRa
     async with AsyncExitStack() as stack:
         opened = _side(await source.open(stack))
         filled = _side(await target.open(stack))
-        migration = Migration(opened, filled)
+        migration = Migration(opened, filled, GROUP_PARTITION_COUNT if isinstance(target, _Services) else 1)
         await migration.begin()
         filled.store.hold_back(lambda _: 0)  # only a broker knows which records its queues still need
         maintenance = asyncio.create_task(maintain(filled.store))

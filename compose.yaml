@@ -15,7 +15,7 @@ services:
       # Needed because a container listens on all of its addresses; the port is published only for this machine. To use logins
       # instead: LOGMQ_AUTHENTICATION: required
       LOGMQ_INSECURE: "true"
-      # OK means that the message survives a power cut. docs/settings.md lists all settings.
+      # OK means that the message survives a power cut. docs/reference/settings.md lists all settings.
       LOGMQ_SYNC: always
       # The host name that Prometheus, below, uses.
       LOGMQ_HTTP_ALLOWED_HOSTS: logmq

@@ -23,28 +23,29 @@ nav:
       - Python: docs/python.md
       - Work queues: docs/queues.md
       - Celery: docs/celery.md
-      - Python reference: docs/python-reference.md
       - In your program and its tests: docs/embedded.md
-      - Command line: docs/cli.md
-      - Kafka compatibility: docs/kafka-compatibility.md
-      - HTTP: docs/http.md
       - Live streams: docs/streams.md
-      - Text protocol: docs/text-protocol.md
       - Web console: docs/console.md
       - Readable payloads: docs/payloads.md
   - Run:
       - Installation as a service: deploy/README.md
       - Operations: docs/operations.md
       - Backup and restore: docs/backup.md
-      - Settings: docs/settings.md
       - Security: docs/security.md
       - Clusters: docs/cluster.md
-      - Metrics: docs/metrics.md
       - Changelog: CHANGELOG.md
+  - Reference:
+      - Python: docs/python-reference.md
+      - Command line: docs/reference/cli.md
+      - HTTP: docs/reference/http.md
+      - Text protocol: docs/reference/text-protocol.md
+      - Kafka compatibility: docs/reference/kafka-compatibility.md
+      - Settings: docs/reference/settings.md
+      - Metrics: docs/reference/metrics.md
+      - File formats: docs/reference/formats.md
   - Understand and change:
       - Guarantees: docs/guarantees.md
       - Architecture: ARCHITECTURE.md
-      - File formats: docs/formats.md
       - Design decisions: docs/adr/README.md
       - Benchmarks: docs/benchmarks.md
       - Running the benchmarks: bench/README.md

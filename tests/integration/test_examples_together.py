@@ -13,7 +13,7 @@ from tests.unit.cli.test_cli_examples import run_line
 from logmq.testing import Broker
 
 ROOT = Path(__file__).parents[2]
-PAGES = ["README.md", *[f"docs/{name}.md" for name in ("tutorial", "concepts", "queues", "python", "cli")]]
+PAGES = ["README.md", *[f"docs/{name}.md" for name in ("tutorial", "concepts", "queues", "python", "reference/cli")]]
 _LEFT_OUT = re.compile(r"\b(serve|verify|dump|cluster|worker\.py|kcat|nc|curl|xxd|pip|make|venv|pytest|mkdir|cd)\b")
 """Installing, commands for a stopped broker or until Ctrl-C, and other programs, which other tests run."""
 

@@ -14,7 +14,7 @@ import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.driver import until
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = Path(__file__).parents[2] / "docs" / "reference"
 SEND = "#!/bin/sh\ncat > job\n[ -e failed ] || { touch failed; exit 1; }\ncat job >> sent\n"
 """Fails for its first job."""
 

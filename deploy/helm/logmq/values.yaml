@@ -10,7 +10,7 @@ credentials:
   AWS_ACCESS_KEY_ID: ""
   AWS_SECRET_ACCESS_KEY: ""
 
-# Further settings as variables, such as LOGMQ_CLUSTER_LINGER_MS; see docs/settings.md. Over HTTP the broker answers to the
+# Further settings as variables, such as LOGMQ_CLUSTER_LINGER_MS; see docs/reference/settings.md. Over HTTP the broker answers to the
 # service's names in the cluster; for others, such as that of an ingress, set LOGMQ_HTTP_ALLOWED_HOSTS to all of them.
 # LOGMQ_INSECURE gives full access to anyone who can reach the service. To use logins instead, create the first user with
 # `logmq user add root --superuser --cluster etcd://...` and set LOGMQ_AUTHENTICATION: required.

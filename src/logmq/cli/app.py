@@ -65,7 +65,7 @@ class LazyGroup(CommandGroup):
         return name, command and load_command(str(name)), rest
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the given command, and exit as docs/cli.md says."""
+        """Run the given command, and exit as docs/reference/cli.md says."""
         with reported():
             try:
                 return super().invoke(ctx)

@@ -1,6 +1,6 @@
 """The exit codes of `logmq`, and which errors lead to them.
 
-docs/cli.md has the same table.
+docs/reference/cli.md has the same table.
 """
 
 from __future__ import annotations

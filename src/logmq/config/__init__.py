@@ -3,7 +3,7 @@
     flags  >  LOGMQ_* environment  >  logmq.toml  >  defaults       the first source that has a setting wins
 
 `Config` is the broker's table (`settings.py`): each field comes with its kind (the values it accepts, `kinds.py`), its
-default and its meaning. Everything else (flags, variables, keys of the file, docs/settings.md) follows from that. Every
+default and its meaning. Flags, variables, keys of the file and docs/reference/settings.md follow from that. Every
 source gives values as text, with a unit (`7d`, `100ms`, `1GiB`, `64MB`) or in the one at the end of the setting's name.
 
 Nothing is guessed: an unknown key, an unknown LOGMQ_ variable or a value out of range prevents the start with an

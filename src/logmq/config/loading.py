@@ -144,4 +144,4 @@ def _suggest(name: str, known: Iterable[str]) -> str:
     from difflib import get_close_matches  # noqa: PLC0415 - only an error pays for it
 
     close = get_close_matches(name, list(known), n=1, cutoff=0.6)
-    return f"; did you mean {close[0]}?" if close else "; docs/settings.md lists them"
+    return f"; did you mean {close[0]}?" if close else "; docs/reference/settings.md lists them"

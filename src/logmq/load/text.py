@@ -1,4 +1,4 @@
-r"""LogMQ's text protocol as the generator speaks it (docs/text-protocol.md).
+r"""LogMQ's text protocol as the generator speaks it (docs/reference/text-protocol.md).
 
     PRODUCE bench xxxx\n             OK 104\n
     CONSUME bench 104\n              MESSAGE 104 4 xxxx\n

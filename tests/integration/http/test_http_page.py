@@ -1,4 +1,4 @@
-"""docs/http.md against a real broker: each call is there, and the lines answer what the page says.
+"""docs/reference/http.md against a real broker: each call is there, and the lines answer what the page says.
 
 `"..."` in an answer stands for any value, for the rest of a list, and as a name for all other fields; `...` in text for
 any text.
@@ -22,7 +22,7 @@ from logmq.protocols.http import problems
 from logmq.protocols.http.routes import API_ROUTES
 
 DOCS = Path(__file__).parents[3] / "docs"
-PAGE = (DOCS / "http.md").read_text()
+PAGE = (DOCS / "reference" / "http.md").read_text()
 ANY = "..."
 
 
@@ -81,7 +81,7 @@ def test_codes_on_the_page_exist() -> None:
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
-@pytest.mark.parametrize("name", ["http", "payloads"])
+@pytest.mark.parametrize("name", ["reference/http", "payloads"])
 def test_the_lines_of_the_page_answer_what_it_says(tmp_path: Path, name: str) -> None:
     """All of them, one after the other, on a new broker."""
     wrong = []

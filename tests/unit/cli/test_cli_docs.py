@@ -1,4 +1,4 @@
-"""docs/cli.md against the commands: every command and every option is there, and none that does not exist."""
+"""docs/reference/cli.md against the commands: every command and every option is there, and none that does not exist."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from logmq.cli.app import COMMANDS, load_command
 from logmq.config import SETTINGS
 
-DOCS = Path(__file__).parents[3] / "docs" / "cli.md"
+DOCS = Path(__file__).parents[3] / "docs" / "reference" / "cli.md"
 COMMON = {"--server", "--format", "--yes", "-y", "--data-dir", "--cluster", "--objects"}
 """The table before the sections has these. A section has them only if they mean more there."""
 
@@ -54,5 +54,5 @@ def test_common_options_have_a_table() -> None:
 
 
 def test_serve_has_a_flag_for_every_setting() -> None:
-    """What docs/settings.md says of flags holds: each setting has one, and there is none beside them but --config."""
+    """Each setting has a flag, and the only other flag is --config."""
     assert set(options(load_command("serve"))) == {"--config", *(setting.flag for setting in SETTINGS.values())}

@@ -1,4 +1,4 @@
-"""The examples of docs/cli.md work one after the other, on a new broker.
+"""The examples of docs/reference/cli.md work one after the other, on a new broker.
 
 Blocks marked `sh` or `console` are run, and what a `console` block shows is compared. Blocks without a mark need a
 login, a cluster or minutes of load.
@@ -18,7 +18,7 @@ from tests.unit.cli.logmq_command import logmq
 
 from logmq.testing import Broker
 
-DOCS = Path(__file__).parents[3] / "docs" / "cli.md"
+DOCS = Path(__file__).parents[3] / "docs" / "reference" / "cli.md"
 
 
 def examples() -> Iterator[tuple[str, str | None]]:

@@ -1,4 +1,4 @@
-"""Exit codes: which error leads to which, what is said, and that docs/cli.md lists them."""
+"""Exit codes: which error leads to which, what is said, and that docs/reference/cli.md lists them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from logmq import errors
 from logmq.cli.exits import ExitCode, explain
 from logmq.client import errors as client_errors
 
-DOCS = Path(__file__).parents[3] / "docs" / "cli.md"
+DOCS = Path(__file__).parents[3] / "docs" / "reference" / "cli.md"
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_ctrl_c_is_code_130_without_a_trace(broker: ScriptedBroker) -> None:
 
 
 def test_the_page_lists_every_code() -> None:
-    """The table of docs/cli.md has exactly the codes that exist here."""
+    """The table of docs/reference/cli.md has exactly the codes that exist here."""
     section = DOCS.read_text().split("\n## Exit codes\n")[1].split("\n## ")[0]
     listed = [int(code) for code in re.findall(r"^\| (\d+) \|", section, re.M)]
     assert listed == [code.value for code in ExitCode]

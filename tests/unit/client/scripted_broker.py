@@ -1,6 +1,6 @@
 """A broker of a few lines for the client's tests: topics in memory, and answers that a test can put in its mouth.
 
-It speaks the text protocol as docs/text-protocol.md says, well enough for one partition a topic, on a real socket.
+It speaks the text protocol as docs/reference/text-protocol.md says, on a real socket. Topics have one partition.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ from logmq.errors import InvalidGroupName, InvalidPartitionCount, InvalidSetting
     ],
 )
 def test_a_request_is_one_line_of_the_grammar(request_bytes: bytes, line: bytes) -> None:
-    """Each command is written as docs/text-protocol.md says; what a line cannot hold travels as WRITE."""
+    """Each command is written as docs/reference/text-protocol.md says; what a line cannot hold travels as WRITE."""
     assert request_bytes == line
 
 

@@ -210,7 +210,7 @@ def test_an_unknown_key_is_an_error_with_a_suggestion(tmp_path: Path) -> None:
     with pytest.raises(InvalidConfig, match=r"key data-dir: no such setting; did you mean data_dir\?"):
         load_config({}, {})
     file.write_text("xyzzy = 1")
-    with pytest.raises(InvalidConfig, match=r"key xyzzy: no such setting; docs/settings\.md lists them"):
+    with pytest.raises(InvalidConfig, match=r"key xyzzy: no such setting; docs/reference/settings\.md lists them"):
         load_config({}, {})
 
 

@@ -1,4 +1,4 @@
-"""docs/settings.md is true."""
+"""docs/reference/settings.md is true."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from logmq.config import SETTINGS, TOPIC_SETTINGS, Setting, load_config
 from logmq.config.ignored_settings import IGNORED_SETTINGS
 from logmq.limits import MIB
 
-DOCS = Path(__file__).parents[3] / "docs" / "settings.md"
+DOCS = Path(__file__).parents[3] / "docs" / "reference" / "settings.md"
 
 
 def table(heading: str) -> list[list[str]]:
-    """The rows of the table under a heading of docs/settings.md, without its two header lines."""
+    """The rows of the table under a heading of docs/reference/settings.md, without its two header lines."""
     section = DOCS.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     rows = [line for line in section.splitlines() if line.startswith("|")]
     return [[cell.strip() for cell in row.strip("|").split(" | ")] for row in rows[2:]]
@@ -27,13 +27,13 @@ def cells(setting: Setting[Any]) -> list[str]:
 
 
 def test_the_page_lists_every_setting_as_it_is() -> None:
-    """docs/settings.md has exactly the broker's settings, in order, with default, values and meaning."""
+    """docs/reference/settings.md has exactly the broker's settings, in order, with default, values and meaning."""
     of_topics = {each.default for each in TOPIC_SETTINGS.values()}
     assert table("The broker") == [cells(each) for each in SETTINGS.values() if each.name not in of_topics]
 
 
 def test_the_page_lists_every_topic_setting_as_it_is() -> None:
-    """docs/settings.md has exactly the topics' settings, in order, each with the broker's of the same kind."""
+    """The page has exactly the topic settings, in order, each with the broker setting that gives its default."""
     assert table("Topics") == [[f"`{each.name}`", *cells(SETTINGS[each.default])] for each in TOPIC_SETTINGS.values()]
     assert all(each.kind is SETTINGS[each.default].kind for each in TOPIC_SETTINGS.values())
 
@@ -44,13 +44,13 @@ def test_the_unit_of_a_plain_number_is_in_the_name() -> None:
 
 
 def test_the_page_lists_every_ignored_setting() -> None:
-    """docs/settings.md has exactly the settings that are accepted and ignored, in order."""
+    """docs/reference/settings.md has exactly the settings that are accepted and ignored, in order."""
     names = DOCS.read_text().split("\n## Kept for Kafka clients\n")[1].split(": ", 1)[1].split(".\n\n")[0]
     assert re.findall("`(.*?)`", names) == list(IGNORED_SETTINGS)
 
 
 def test_the_pages_example_is_a_configuration_file(tmp_path: Path) -> None:
-    """The example of docs/settings.md can be used as it stands."""
+    """The example of docs/reference/settings.md can be used as it stands."""
     example = DOCS.read_text().split("```toml\n")[1].split("```")[0]
     (tmp_path / "logmq.toml").write_text(example)
     config = load_config({}, {}, tmp_path / "logmq.toml")

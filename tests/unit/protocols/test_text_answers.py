@@ -29,7 +29,7 @@ HASHING = {"ADDUSER", "AUTH", "PASSWORD"}
 """Commands whose answers wait until a thread has hashed a password."""
 SENT_BEFORE_THE_PARSER = {"TOO_MANY_CONNECTIONS", "TLS_REQUIRED", "WRONG_PROTOCOL"}
 """Codes that the listener and the protocol detector send."""
-PAGE = Path(logmq.__file__).parents[2] / "docs" / "text-protocol.md"
+PAGE = Path(logmq.__file__).parents[2] / "docs" / "reference" / "text-protocol.md"
 
 
 _ELSEWHERE = (
@@ -167,7 +167,7 @@ def test_examples_are_commands() -> None:
 
 
 def test_the_page_has_every_command() -> None:
-    """docs/text-protocol.md has each command's form, effect, answers and example."""
+    """docs/reference/text-protocol.md has each command's form, effect, answers and example."""
     page = PAGE.read_text(encoding="utf-8").replace("\\|", "|")
     for command in COMMANDS.values():
         assert f"\n| `{command.usage}` | " in page, command.usage
@@ -177,14 +177,14 @@ def test_the_page_has_every_command() -> None:
 
 
 def test_the_page_has_every_right() -> None:
-    """docs/text-protocol.md lists the rights of each command as the table has them."""
+    """docs/reference/text-protocol.md lists the rights of each command as the table has them."""
     page = PAGE.read_text(encoding="utf-8").replace("\\|", "|")
     needed = dict(re.findall(r"^\| `([A-Z]+)\b.*` \| .* \| (.*) \|$", page, re.MULTILINE))
     assert needed == {command.name: command.rights.words for command in COMMANDS.values()}
 
 
 def test_the_page_has_every_code() -> None:
-    """docs/text-protocol.md explains each code once, and no other."""
+    """docs/reference/text-protocol.md explains each code once, and no other."""
     errors = PAGE.read_text(encoding="utf-8").partition("## Errors")[2]
     rows = re.findall(r"^\| (`[A-Z_]+`(?:, `[A-Z_]+`)*) \|", errors, re.MULTILINE)
     documented = [code for row in rows for code in re.findall("[A-Z_]+", row)]
@@ -192,7 +192,7 @@ def test_the_page_has_every_code() -> None:
 
 
 def test_the_page_has_the_limits() -> None:
-    """docs/text-protocol.md has the numbers of the parser."""
+    """docs/reference/text-protocol.md has the numbers of the parser."""
     page = PAGE.read_text(encoding="utf-8")
     assert f"{COMMAND_LINE_SIZE_MAX:,} bytes" in page and f"{CONSUME_COUNT_MAX:,}" in page
 

@@ -155,7 +155,7 @@ CONVERSATIONS = {
 
 @pytest.mark.parametrize("name", CONVERSATIONS)
 async def test_conversation(name: str) -> None:
-    """Each command is answered as docs/text-protocol.md describes."""
+    """Each command is answered as docs/reference/text-protocol.md describes."""
     session = await connect()
     for said, heard in CONVERSATIONS[name]:
         assert await session.say(said) == heard

@@ -1,7 +1,7 @@
 """The table of supported Kafka APIs: their versions, their handlers, the rights they need and what is audited.
 
-ApiVersions advertises exactly this table, and docs/kafka-compatibility.md is generated from it. A handler's module is
-imported when the first request for one of its APIs arrives.
+ApiVersions advertises exactly this table, and docs/reference/kafka-compatibility.md is generated from it. A handler's
+module is imported when the first request for one of its APIs arrives.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Generates the page on Kafka compatibility from the table of APIs: `python -m logmq.protocols.kafka.compatibility`.
 
-`REMARKS` has what the table cannot express. A test compares docs/kafka-compatibility.md with the result.
+`REMARKS` has what the table cannot express. A test compares docs/reference/kafka-compatibility.md with the result.
 """
 
 from __future__ import annotations
@@ -93,8 +93,8 @@ are not affected.
 
 ## APIs
 
-If the broker requires authentication, a client needs these [rights](security.md#access-rules) for every resource that
-it names.
+If the broker requires authentication, a client needs these [rights](../security.md#access-rules) for every resource
+that it names.
 
 | API | Key | Versions | Right | Remarks |
 | --- | --- | --- | --- | --- |
@@ -199,7 +199,7 @@ DIFFERENCES: Mapping[str, Difference] = {
 _SHARE_GROUPS = """
 ## Share groups
 
-A share group (KIP-932) works on LogMQ's [queues](queues.md), which it can share with workers of the other protocols.
+A share group (KIP-932) works on LogMQ's [queues](../queues.md), which it can share with workers of the other protocols.
 Java's `KafkaShareConsumer`, confluent-kafka's `ShareConsumer`, franz-go and Kafka's share tools are tested. A group that
 only Kafka clients have used has Kafka's defaults, so it starts at the end of its topics unless you change that first:
 
@@ -209,7 +209,7 @@ kafka-configs.sh --bootstrap-server localhost:8080 --alter --group mailers \\
 kafka-console-share-consumer.sh --bootstrap-server localhost:8080 --group mailers --topic emails
 ```
 
-All [settings of queues](queues.md#settings) can be set in this way. Delays, back-off, ordering by key and deduplication
+All [settings of queues](../queues.md#settings) can be set in this way. Delays, back-off, ordering by key and deduplication
 apply to share consumers too. These differences from Kafka are deliberate:
 
 | | Kafka | LogMQ |
@@ -221,7 +221,7 @@ apply to share consumers too. These differences from Kafka are deliberate:
 | `fetch.min.bytes` | waits for that many bytes | answers as soon as one record is ready |
 | a request to a broker that is not the partition's leader | NOT_LEADER_OR_FOLLOWER | is served |
 | bounds | locks of 15 to 60 seconds, 2 to 10 deliveries, 200 members | locks of 100 ms to 7 days, 1 to 10,000 deliveries, 10,000 members |
-| retention | deletes records that have not been delivered | [waits for the group](queues.md#retention-and-compaction) |
+| retention | deletes records that have not been delivered | [waits for the group](../queues.md#retention-and-compaction) |
 | the dead-letter topic (KIP-1191) | needs the prefix `dlq.` and `errors.deadletterqueue.group.enable` | can be any topic that the user who sets it may write to, if that user may read the group's topics |
 | a dead letter | has the key and the value only with `errors.deadletterqueue.copy.record.enable`, and never the headers | is a copy of the whole record, unless that setting is `false` |
 """  # noqa: E501 - a table row cannot be wrapped

@@ -7,7 +7,7 @@ the next frame, and the high watermark after the last one, a record has the offs
     offsets here                    10            20
     offsets elsewhere    0             11                      in the text protocol and over HTTP
 
-Any offset within a frame leads to its record, so both can be looked up. docs/formats.md describes the frames.
+Any offset within a frame leads to its record, so both can be looked up. docs/reference/formats.md describes the frames.
 """
 
 from __future__ import annotations

@@ -128,7 +128,7 @@ CODES: Mapping[type[LogMQError], str] = {
     text.LoginTooSlow: "NOT_AUTHENTICATED",
     text.TopicReplaced: "UNKNOWN_TOPIC",
 }
-"""The code of every error class; a test checks that none is missing. docs/text-protocol.md explains the codes.
+"""The code of every error class; a test checks that none is missing. docs/reference/text-protocol.md explains them.
 
 Errors that never leave a storage engine have none of their own.
 """

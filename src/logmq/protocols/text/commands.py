@@ -1,4 +1,4 @@
-"""The table of commands: their grammar, help, rights and audit. A test compares docs/text-protocol.md with it.
+"""The table of commands: their grammar, help, rights and audit. docs/reference/text-protocol.md must match.
 
 A command is a line: its name, in any letter case, then words separated by spaces. A message or a password is the rest
 of its line, unchanged. The bytes of a WRITE follow its line.

@@ -26,7 +26,7 @@ from logmq.protocols.http.metrics.series import group_series, partition_series
 from logmq.security.access import ALL
 from logmq.wire.jobs import JobState
 
-DOCS = Path(__file__).parents[4] / "docs" / "metrics.md"
+DOCS = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 OPEN_METRICS = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1"
 """As Prometheus 2 asks."""
 ODD_NAME = 'a "group"\nwith \\ and ä'

@@ -1,4 +1,4 @@
-"""docs/kafka-compatibility.md matches the table of APIs."""
+"""docs/reference/kafka-compatibility.md matches the table of APIs."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pathlib import Path
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.compatibility import NOT_SPOKEN, REMARKS, page
 
-DOCS = Path(__file__).parents[4] / "docs" / "kafka-compatibility.md"
+DOCS = Path(__file__).parents[4] / "docs" / "reference" / "kafka-compatibility.md"
 
 
 def test_the_page_is_the_one_made_from_the_table() -> None:
-    """`python -m logmq.protocols.kafka.compatibility > docs/kafka-compatibility.md` generates it."""
+    """`python -m logmq.protocols.kafka.compatibility > docs/reference/kafka-compatibility.md` generates it."""
     assert DOCS.read_text(encoding="utf-8") == page()
 
 

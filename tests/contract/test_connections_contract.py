@@ -19,6 +19,7 @@ from logmq.limits import LOGIN_TIME_MAX_S
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.kafka.connection import KafkaConnection
 from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.shared_state import SharedState
 from logmq.protocols.text.connection import TextConnection
 from logmq.security.security import Security
 
@@ -55,7 +56,7 @@ def connect(protocol: str, staged: Stage, security: Security, config: Config) ->
         connection, question = TextConnection(staged.broker, config, security, loop=time.loop, clock=time), b"HELP\n"
     else:
         context = KafkaContext(
-            staged.broker, config, time, "::1", 8080, "c" * 22, security, security.session("kafka", "")
+            staged.broker, config, time, "::1", 8080, "c" * 22, security, security.session("kafka", ""), SharedState()
         )
         more = {"loop": time.loop, "clock": time, "intake": staged.intake, "on_lost": lambda _: None}
         connection, question = KafkaConnection(lambda _: context, config, **more), VERSIONS

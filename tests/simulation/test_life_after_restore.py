@@ -35,6 +35,7 @@ from logmq.config import Config
 from logmq.errors import Damaged
 from logmq.model import TRANSACTIONS_TOPIC, Format
 from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, encode
 from logmq.security.security import Security
@@ -60,7 +61,9 @@ async def started(path: Path, clock: StillClock | None = None, **settings: objec
         session = security.session("kafka", "127.0.0.1")
         if all(topic.name != "orders" for topic in broker.topics):
             await broker.topics.create("orders", format=Format.BATCH)
-        context = KafkaContext(broker, config, clock, "localhost", 1, broker.cluster_id, security, session)
+        context = KafkaContext(
+            broker, config, clock, "localhost", 1, broker.cluster_id, security, session, SharedState()
+        )
         yield AdminSession(broker, engine.store, context, clock)
 
 

@@ -1,1 +1,21 @@
-"""What a broker is: topics, produce, fetch, committed offsets; no protocol, no disk."""
+"""What a broker does, without protocols or disks. Each part imports only those below it in this list.
+
+broker.py          `BrokerCore`, which protocols call; it wires the parts together
+migration/         moves all data to another store
+queues/            work queues
+streams/           durable streams
+transactions/      transactions and atomic writes
+copying/           copies records from one topic to another
+reporting/         counts of records, and the lag of groups
+groups/            consumer groups and their committed offsets
+producing/         checks, encodes and places new records
+consuming/         reads, decodes and searches records
+topic_logs.py      `TopicLogs`: topics, records and leaders, which is all that most parts use
+cluster.py         the other brokers
+tables/            state that one broker owns at a time, and calls that are routed to it
+topics.py          creates, changes and drops topics
+conversions.py     changes the format of a topic
+queue_registry.py  which queues exist
+producer_ids.py    ids for idempotent producers
+health.py          whether the broker can do its work
+"""

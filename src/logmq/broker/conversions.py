@@ -7,10 +7,10 @@ converted, also after a restart, and whether or not the client still waits. stor
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from logmq.errors import Damaged, InternalTopic, LogMQError, NotLeader, Throttled, UnknownPartition, UnknownTopic
 from logmq.limits import MIB
@@ -20,7 +20,7 @@ from logmq.storage.conversion import CopySpec, check_copies, copy_logs, copy_spe
 from logmq.storage.engine import LogStore, Meta, RecordStore
 
 if TYPE_CHECKING:
-    from logmq.broker.topics import Topics
+    from logmq.peers.routed_store import RoutedStore
 
 _log = logger(__name__)
 
@@ -32,25 +32,43 @@ _POLL_MAX_S = 1.0
 _RETRY_S = 30.0
 
 
+class KnownTopics(Protocol):
+    """The part of `Topics` that conversions use."""
+
+    changing: asyncio.Lock
+
+    def __iter__(self) -> Iterator[TopicMetadata]: ...
+
+    def get(self, name: str) -> TopicMetadata:
+        """The topic of this name."""
+        ...
+
+    async def find(self, name: str) -> TopicMetadata:
+        """As `get`, even if another broker created the topic a moment ago."""
+        ...
+
+    async def refresh(self) -> None:
+        """Learn of the changes that other brokers have made."""
+        ...
+
+    def adopt(self, topic: TopicMetadata) -> None:
+        """Take over what Meta has returned after a change of format."""
+        ...
+
+
 class Conversions:
     """The conversions of this broker's topics."""
 
-    def __init__(self, topics: Topics, meta: Meta, store: LogStore) -> None:
+    def __init__(self, topics: KnownTopics, meta: Meta, store: LogStore, routed: RoutedStore | None) -> None:
         self._topics = topics
         self._meta = meta
         self._store = store
-        self._records: RecordStore = store
-        self._refresh_bounds: Callable[[Iterable[TopicPartition]], Awaitable[None]] | None = None
+        self._records: RecordStore = routed or store
+        self._routed = routed
         self._running: dict[int, asyncio.Task[LogMQError | None]] = {}
         """By the topic's id; each returns why it has failed."""
         self._used: set[int] = set()
         """The ids of topics with an open format that are known to have had a message."""
-
-    def reach_others(
-        self, records: RecordStore, refresh_bounds: Callable[[Iterable[TopicPartition]], Awaitable[None]]
-    ) -> None:
-        """Use these for partitions that other brokers lead."""
-        self._records, self._refresh_bounds = records, refresh_bounds
 
     # -- the first message -------------------------------------------------------------------------------------------
 
@@ -85,8 +103,8 @@ class Conversions:
         return await self.convert(name)
 
     async def _ends(self, partitions: Sequence[TopicPartition]) -> list[int]:
-        if self._refresh_bounds is not None:
-            await self._refresh_bounds(partitions)
+        if self._routed is not None:
+            await self._routed.refresh_bounds(partitions)
         return [self._records.bounds(partition).high_watermark for partition in partitions]
 
     # -- on request --------------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from logmq.broker.conversions import Conversions
 from logmq.config import Config, topic_settings
@@ -25,6 +26,9 @@ from logmq.storage.conversion import copy_specs
 from logmq.storage.engine import LogStore, Meta, specs_of
 from logmq.turns import in_turns
 
+if TYPE_CHECKING:
+    from logmq.peers.routed_store import RoutedStore
+
 DEFAULT = "default"
 """The value that resets a topic's setting."""
 _POLICY = "cleanup.policy"
@@ -36,14 +40,23 @@ _TURN_PARTITION_COUNT = 1000
 class Topics:
     """All topics by name. Changes go to Meta first, so that a crash in between leaves no unknown logs."""
 
-    def __init__(self, meta: Meta, store: LogStore, config: Config, topics: Iterable[TopicMetadata]) -> None:
+    def __init__(
+        self,
+        meta: Meta,
+        store: LogStore,
+        config: Config,
+        topics: Iterable[TopicMetadata],
+        routed: RoutedStore | None = None,
+    ) -> None:
+        """`routed` reaches the partitions that other brokers lead; a single broker has none."""
         self._meta = meta
         self._store = store
         self._config = config
         self._by_name = {topic.name: topic for topic in topics}
         self._topic_count = self._partition_count = 0
         """Internal topics do not count."""
-        self._count()
+        self._names_by_id: dict[int, str] = {}
+        self._index()
         self.version = 0
         """Grows with every change, so that caches derived from topics know they are stale."""
         self.changing = asyncio.Lock()
@@ -51,9 +64,8 @@ class Topics:
         self._refreshing = asyncio.Lock()
         self._refreshes_begun = 0
         """How many refreshes have begun."""
-        self.on_gone: Callable[[set[str]], None] = lambda _: None
-        """Called with the names of topics that another broker dropped, even if new ones have these names by now."""
-        self.conversions = Conversions(self, meta, store)
+        self._gone_listeners: list[Callable[[set[str]], None]] = []
+        self.conversions = Conversions(self, meta, store, routed)
         self.conversions.resume(self._by_name.values())
 
     def __iter__(self) -> Iterator[TopicMetadata]:
@@ -70,6 +82,11 @@ class Topics:
         if topic is None:
             raise UnknownTopic(check_topic_name(name))
         return topic
+
+    def with_id(self, id: int) -> TopicMetadata | None:
+        """The topic with this `TopicMetadata.id`; None if there is none."""
+        topic = self._by_name.get(self._names_by_id.get(id, ""))
+        return topic if topic is not None and topic.id == id else None
 
     def check_partition(self, partition: TopicPartition) -> TopicMetadata:
         """The topic of a partition that exists. Raises: InvalidTopicName, UnknownTopic, UnknownPartition."""
@@ -97,11 +114,16 @@ class Topics:
             gone = {name for name, topic in self._by_name.items() if not _is_same(topic, topics.get(name))}
             if topics != self._by_name:
                 self._by_name = topics
-                self._count()
+                self._index()
                 self.version += 1
                 self.conversions.resume(topics.values())
         if gone:
-            self.on_gone(gone)
+            for listener in self._gone_listeners:
+                listener(gone)
+
+    def on_gone(self, listener: Callable[[set[str]], None]) -> None:
+        """Call `listener` with the names of topics that another broker drops, even if they are created again."""
+        self._gone_listeners.append(listener)
 
     def adopt(self, topic: TopicMetadata) -> None:
         """Take over what Meta has returned after a change of format. The caller holds `changing`."""
@@ -110,7 +132,8 @@ class Topics:
             self._by_name[topic.name] = topic
             self.version += 1
 
-    def _count(self) -> None:
+    def _index(self) -> None:
+        self._names_by_id = {topic.id: name for name, topic in self._by_name.items()}
         clients = [topic for topic in self._by_name.values() if not topic.internal]
         self._topic_count, self._partition_count = len(clients), sum([topic.partition_count for topic in clients])
 
@@ -179,6 +202,7 @@ class Topics:
                 await self._meta.finish_drop(name)
                 raise
             self._by_name[name] = topic
+            self._names_by_id[topic.id] = name
             if not internal:
                 self._topic_count += 1
                 self._partition_count += count
@@ -273,6 +297,7 @@ class Topics:
                 raise InternalTopic(name)
             await self._meta.begin_drop(name)
             if self._by_name.pop(name, None) is not None:
+                self._names_by_id.pop(topic.id, None)
                 self._topic_count -= 1
                 self._partition_count -= topic.partition_count
             self.version += 1

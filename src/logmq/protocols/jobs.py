@@ -38,12 +38,6 @@ def require_work(access: Access, group: str, topics: Iterable[str]) -> None:
             access.require(Operation.READ, ResourceType.TOPIC, topic)
 
 
-def require_listing(access: Access, group: str, topic: str) -> None:
-    """Check that a client may see the jobs of a queue. Raises: NotAuthorized."""
-    access.require(Operation.DESCRIBE, ResourceType.GROUP, group)
-    access.require(Operation.READ, ResourceType.TOPIC, topic)
-
-
 def require_settings(
     broker: BrokerCore, session: Session, group: str, changes: Mapping[str, str | None]
 ) -> Sequence[str]:

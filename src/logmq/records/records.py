@@ -343,9 +343,7 @@ def batch_of(
     leader_epoch: int = 0,
 ) -> bytes:
     """A batch around encoded records. `producer` is the id, epoch and base sequence of its producer."""
-    rest = _AFTER_CRC.pack(
-        *(attributes, last_offset_delta, base_timestamp_ms, max_timestamp_ms, *producer, record_count)
-    )
+    rest = _AFTER_CRC.pack(attributes, last_offset_delta, base_timestamp_ms, max_timestamp_ms, *producer, record_count)
     length = HEADER_SIZE - LENGTH_SIZE + len(body)
     crc = crc32c(body, crc32c(rest))
     return b"".join((_BEFORE_CRC.pack(base_offset, length, leader_epoch, MAGIC), _CRC.pack(crc), rest, body))

@@ -152,7 +152,7 @@ class _Patterns:
 
 
 class Authorizer:
-    """Belongs to the event loop's thread. Call `announce` after changing `rules`."""
+    """Decides what principals may do. Not thread-safe. Call `announce` after changing `rules`."""
 
     def __init__(
         self, rules: AccessRules, is_superuser: Callable[[Principal], bool], *, everyone_if_no_rule: bool = False

@@ -43,7 +43,9 @@ class Security:
         self.metrics = LoginMetrics()
         self._superusers = frozenset(config.superusers)
         self._hashing = Hashing()
-        self.users = Users(meta, clock, self._hashing)
+        self.sessions = LiveSessions(self._end, _call_later)
+        """Sessions that have logged in."""
+        self.users = Users(meta, clock, self._hashing, self.sessions.end_user)
         self.tokens = Tokens(meta, clock, self.users)
         self.authenticator = Authenticator(self.users, self.tokens, self._hashing, clock, self.metrics, secret)
         self._authorizer = Authorizer(
@@ -55,9 +57,6 @@ class Security:
         """Rate limits of users."""
         self.audit = Audit(AuditMetrics(), clock, _call_later)
         """The log of changes, logins and refusals."""
-        self.sessions = LiveSessions(self._end, _call_later)
-        """Sessions that have logged in."""
-        self.users.on_gone = self.sessions.end_user
 
     @classmethod
     async def open(cls, meta: Meta, config: Config, clock: Clock) -> Security:

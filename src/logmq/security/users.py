@@ -78,14 +78,16 @@ def check_password(password: str) -> str:
 class Users:
     """All users. Each change survives, and is in force for new logins, when its call returns."""
 
-    def __init__(self, meta: Meta, clock: Clock, hashing: Hashing) -> None:
+    def __init__(
+        self, meta: Meta, clock: Clock, hashing: Hashing, on_gone: Callable[[str], None] = lambda _: None
+    ) -> None:
+        """`on_gone` is called with the name of each deleted user."""
         self._meta = meta
         self._clock = clock
         self._hashing = hashing
         self._by_name: dict[str, User] = {}
         self._changing = asyncio.Lock()
-        self.on_gone: Callable[[str], None] = lambda name: None
-        """Called with the name of each deleted user."""
+        self._on_gone = on_gone
 
     async def load(self) -> None:
         """Load the stored users, which another broker of the cluster may have changed."""
@@ -103,7 +105,7 @@ class Users:
                 name: known if (known := self._by_name.get(name)) == user else user for name, user in found.items()
             }
             for name in gone:
-                self.on_gone(name)
+                self._on_gone(name)
 
     def __len__(self) -> int:
         return len(self._by_name)
@@ -185,4 +187,4 @@ class Users:
     async def _drop(self, name: str) -> None:
         await self._meta.change_entries(KIND, {name: None})
         self._by_name.pop(name, None)
-        self.on_gone(name)
+        self._on_gone(name)

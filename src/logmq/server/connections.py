@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from importlib import import_module
 from itertools import chain
 from typing import TYPE_CHECKING, Any, cast
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from logmq.protocols.http.service import HttpService
     from logmq.protocols.kafka.connection import KafkaConnection
     from logmq.protocols.kafka.context import KafkaContext
+    from logmq.protocols.kafka.shared_state import SharedState
 
 _log = logger(__name__)
 
@@ -173,6 +174,12 @@ class Connections:
         self._kafka.add(connection)
         return cast(asyncio.Protocol, connection)  # it implements both data_received and the buffered protocol
 
+    @cached_property
+    def _kafka_state(self) -> SharedState:
+        from logmq.protocols.kafka.shared_state import SharedState  # noqa: PLC0415
+
+        return SharedState()
+
     def _kafka_context(self, transport: asyncio.Transport) -> KafkaContext:
         from logmq.protocols.kafka.context import KafkaContext  # noqa: PLC0415
 
@@ -180,7 +187,16 @@ class Connections:
         session = session_of(transport, self._security, "kafka")
         broker, connected = self._broker, transport.get_extra_info("socket")
         return KafkaContext(
-            broker, self._config, self._clock, host, port, broker.cluster_id, self._security, session, socket=connected
+            broker,
+            self._config,
+            self._clock,
+            host,
+            port,
+            broker.cluster_id,
+            self._security,
+            session,
+            self._kafka_state,
+            socket=connected,
         )
 
     def _new_http(self, address: str) -> asyncio.Protocol:
@@ -274,6 +290,7 @@ def import_kafka() -> None:
         import_without_hypothesis("kio.static._phantom")
         import_unfrozen("kio.static.primitive")
         import_module("logmq.protocols.kafka.connection")
+        import_module("logmq.protocols.kafka.shared_state")
         import_module("logmq.protocols.kafka.dispatch").load_handlers()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from contextlib import AsyncExitStack
 
-from logmq.broker.cluster import Peering
+from logmq.broker.tables.routing import Peering
 from logmq.peers.handshake import PeerIdentity, certificate_hash
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService

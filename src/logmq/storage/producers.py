@@ -106,8 +106,11 @@ class Producers:
         undecided = self._undecided()
         return [
             ActiveProducer(
-                *(number, one.epoch, one.last_sequence, one.last_ms),
-                undecided[number].first_offset if number in undecided else -1,
+                producer_id=number,
+                epoch=one.epoch,
+                last_sequence=one.last_sequence,
+                last_timestamp_ms=one.last_ms,
+                transaction_offset=undecided[number].first_offset if number in undecided else -1,
             )
             for number, one in self._by_id.items()
         ]

@@ -18,7 +18,7 @@ from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.disk import SimulatedDisk
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.cluster import Peering
+from logmq.broker.tables.routing import Peering
 from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError, PeerUnreachable, RequestError, Unavailable
 from logmq.model import TopicPartition
@@ -30,6 +30,7 @@ from logmq.protocols.kafka.dispatch import answer
 from logmq.protocols.kafka.encoding import encode
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.schemas import request_schema, response_schema
+from logmq.protocols.kafka.shared_state import SharedState
 from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS, lane_of
 from logmq.storage.cluster.identity import claim
@@ -48,9 +49,9 @@ class Server:
 
     def __init__(self, broker: BrokerCore, security: Security, config: Config, clock: LoopClock) -> None:
         self.broker = broker
-        session = security.session("kafka", "127.0.0.1")
+        session, shared = security.session("kafka", "127.0.0.1"), SharedState()
         self._context = lambda: KafkaContext(
-            broker, config, clock, "localhost", 1, broker.cluster_id, security, session
+            broker, config, clock, "localhost", 1, broker.cluster_id, security, session, shared
         )
 
     @classmethod

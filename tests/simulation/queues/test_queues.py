@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from tests.simulation.queues.campaign import LOSSES, run_cluster, run_single
 from tests.simulation.seeds import more_at_length
 
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.queues import dead_letters, state_log
 from logmq.broker.queues.coordinator import QueueCoordinator
 from logmq.broker.queues.key_order import KeyOrder
-from logmq.broker.queues.registry import QueueRegistry
 from logmq.broker.queues.state import QueueState, Scanned
 from logmq.broker.queues.state_log import StateLog
 

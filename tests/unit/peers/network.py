@@ -12,8 +12,7 @@ from typing import Any, cast
 
 import msgspec
 
-from logmq.broker.cluster import Peering
-from logmq.broker.tables.routing import Router
+from logmq.broker.tables.routing import Peering, Router
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, Unavailable
 from logmq.model import Bounds, Octets, TopicPartition
 from logmq.peers.link import PeerResponse, Procedure, decoder

@@ -1,12 +1,20 @@
 """Users, rules and the like are copied with a store, whoever copies it."""
 
+from logmq.broker import queue_registry
 from logmq.broker.groups import settings
-from logmq.broker.queues import registry
 from logmq.security import quotas, rule_store, security, tokens, users
 from logmq.storage.engine import ENTRY_KINDS
 
 
 def test_every_kind_is_known_to_who_copies_a_store() -> None:
     """The table of kinds has those that are kept, and no others."""
-    kept = {registry.KIND, settings.KIND, users.KIND, tokens.KIND, rule_store.KIND, quotas._KIND, security._SECRETS}
+    kept = {
+        queue_registry.KIND,
+        settings.KIND,
+        users.KIND,
+        tokens.KIND,
+        rule_store.KIND,
+        quotas._KIND,
+        security._SECRETS,
+    }
     assert kept == set(ENTRY_KINDS)

@@ -21,8 +21,9 @@ from logmq.storage.engine import Meta
 PASSWORD = "correct horse"
 
 
-async def users_over(meta: EntriesInMemory, clock: Clock = SYSTEM_CLOCK) -> Users:
-    users = Users(cast(Meta, meta), clock, Hashing())
+async def users_over(meta: EntriesInMemory, clock: Clock = SYSTEM_CLOCK, gone: list[str] | None = None) -> Users:
+    """Loaded users, which add the name of each deleted one to `gone`."""
+    users = Users(cast(Meta, meta), clock, Hashing(), ([] if gone is None else gone).append)
     await users.load()
     return users
 
@@ -61,9 +62,8 @@ async def test_a_bad_password_is_refused_and_not_repeated(password: str) -> None
 
 async def test_a_user_is_made_once_and_deleted_once() -> None:
     """The second time says why not; whoever listens is told of the end."""
-    users = await users_over(EntriesInMemory())
     gone: list[str] = []
-    users.on_gone = gone.append
+    users = await users_over(EntriesInMemory(), gone=gone)
     await users.add("alice", PASSWORD)
     with pytest.raises(UserExists):
         await users.add("alice", PASSWORD)
@@ -78,11 +78,10 @@ async def test_a_user_is_made_once_and_deleted_once() -> None:
 async def test_a_new_user_of_the_same_name_is_another_one() -> None:
     """Its predecessor's sessions end, even if no broker but the one that was asked saw the time in between."""
     meta, clock = EntriesInMemory(), SetClock()
-    here, there = await users_over(meta, clock), await users_over(meta, clock)
+    gone: list[str] = []
+    here, there = await users_over(meta, clock), await users_over(meta, clock, gone)
     await here.add("bob", PASSWORD)
     await there.load()
-    gone: list[str] = []
-    there.on_gone = gone.append
     await here.set_password("bob", "another horse")
     await there.load()
     assert gone == []
@@ -95,13 +94,12 @@ async def test_a_new_user_of_the_same_name_is_another_one() -> None:
 
 async def test_what_another_broker_changed_is_taken_over() -> None:
     """Users that are gone are told of, new ones are there, and one that has not changed stays the same object."""
-    meta = EntriesInMemory()
-    here, there = await users_over(meta), await users_over(meta)
+    meta, gone = EntriesInMemory(), list[str]()
+    here, there = await users_over(meta), await users_over(meta, gone=gone)
     await here.add("alice", PASSWORD)
     await here.add("bob", PASSWORD)
     await there.load()
-    before, gone = there.get("alice"), list[str]()
-    there.on_gone = gone.append
+    before = there.get("alice")
     await here.delete("bob")
     await there.load()
     assert there.get("alice") is before

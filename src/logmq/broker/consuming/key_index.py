@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import asyncio
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.keys import keys_of
 from logmq.broker.consuming.reading import read
+from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import KEY_INDEXES_SIZE_MAX, READ_SIZE
@@ -35,8 +35,8 @@ _REBUILD_S = 600.0
 class KeyIndex:
     """The last offset of each key in each partition of one topic."""
 
-    def __init__(self, broker: BrokerCore, indexes: KeyIndexes, now_s: float) -> None:
-        self._broker = broker
+    def __init__(self, logs: TopicLogs, indexes: KeyIndexes, now_s: float) -> None:
+        self._logs = logs
         self._indexes = indexes
         self._offsets = LatestKeys(0)
         self._ends: dict[int, int] = {}
@@ -65,7 +65,7 @@ class KeyIndex:
         """
         async with self._locks.setdefault(partition.index, asyncio.Lock()):
             for _ in range(_ROUNDS_MAX):
-                end = self._broker.records.bounds(partition).last_stable_offset
+                end = self._logs.records.bounds(partition).last_stable_offset
                 if self._ends.get(partition.index, 0) >= end or not await self._add_until(partition, end):
                     break
         uncovered = [range(self._ends.get(partition.index, 0), end), self._unreadable.get(partition.index)]
@@ -91,7 +91,7 @@ class KeyIndex:
 
     async def _add_chunk(self, partition: TopicPartition, offset: int) -> int:
         """Returns where to go on. Raises: OffsetOutOfRange, Damaged."""
-        chunk = await read(self._broker, partition, offset, READ_SIZE)
+        chunk = await read(self._logs, partition, offset, READ_SIZE)
         prefix, put = _prefix(partition), self._offsets.put
         size_max = self.size + KEY_INDEXES_SIZE_MAX - self._indexes.size
         async for keys in keys_of(chunk.data):
@@ -112,8 +112,8 @@ class KeyIndex:
 class KeyIndexes:
     """The indexes of one broker, which share a limited amount of memory."""
 
-    def __init__(self, broker: BrokerCore, clock: Clock) -> None:
-        self._broker = broker
+    def __init__(self, logs: TopicLogs, clock: Clock) -> None:
+        self._logs = logs
         self._clock = clock
         self._indexes: dict[int, KeyIndex] = {}
         """By the id of the topic, which a recreated topic does not share."""
@@ -132,7 +132,7 @@ class KeyIndexes:
             self._indexes.pop(topic.id, None)
             if not self.has_capacity():
                 return None
-            index = self._indexes[topic.id] = KeyIndex(self._broker, self, now_s)
+            index = self._indexes[topic.id] = KeyIndex(self._logs, self, now_s)
         index.used_s = now_s
         return index
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.key_index import KeyIndex
+from logmq.broker.consuming.key_index import KeyIndex, KeyIndexes
 from logmq.broker.consuming.keys import is_small, keys_of
 from logmq.broker.consuming.reading import read
+from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import TopicMetadata, TopicPartition
@@ -28,13 +28,15 @@ _GROWTH = 4
 Newest = tuple[TopicPartition, BatchRecord]
 
 
-async def find_newest(broker: BrokerCore, topic: TopicMetadata, key: bytes, index: int | None = None) -> Newest | None:
+async def find_newest(
+    logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes, index: int | None = None
+) -> Newest | None:
     """The newest record of a key and its partition; None if there is none. With `index`, only that partition counts.
 
     If the key is where one of the known hashes places it, other partitions that cannot be read do not matter.
     Raises: Damaged, UnreadableBatch, UnknownTopic, UnknownPartition, NotLeader, Unavailable.
     """
-    lookup = _Lookup(broker, key, broker.key_indexes.of(topic))
+    lookup = _Lookup(logs, key, indexes.of(topic))
     if index is not None:
         await lookup.search([TopicPartition(topic.name, index)])
         return lookup.newest
@@ -51,8 +53,8 @@ async def find_newest(broker: BrokerCore, topic: TopicMetadata, key: bytes, inde
 class _Lookup:
     """The search for one key."""
 
-    def __init__(self, broker: BrokerCore, key: bytes, index: KeyIndex | None) -> None:
-        self._broker = broker
+    def __init__(self, logs: TopicLogs, key: bytes, index: KeyIndex | None) -> None:
+        self._logs = logs
         self._key = key
         self._index = index
         self.newest: Newest | None = None
@@ -60,8 +62,8 @@ class _Lookup:
     async def search(self, partitions: Sequence[TopicPartition]) -> None:
         """Update `newest` with what these partitions have."""
         for partition in partitions:
-            self._broker.topics.check_partition(partition)
-        await self._broker.refresh_bounds(partitions)
+            self._logs.topics.check_partition(partition)
+        await self._logs.refresh_bounds(partitions)
         async for partition in in_turns(partitions):
             record = await self._last_in(partition)
             if record is not None and (self.newest is None or record.timestamp_ms > self.newest[1].timestamp_ms):
@@ -80,7 +82,7 @@ class _Lookup:
 
     async def _last_offset(self, partition: TopicPartition) -> int | None:
         if self._index is None:
-            return await self._scan(partition, 0, self._broker.records.bounds(partition).last_stable_offset)
+            return await self._scan(partition, 0, self._logs.records.bounds(partition).last_stable_offset)
         uncovered = await self._index.update(partition)
         indexed = self._index.offset_of(partition, self._key)
         for offsets in uncovered:
@@ -92,9 +94,9 @@ class _Lookup:
     async def _scan(self, partition: TopicPartition, start: int, end: int) -> int | None:
         """The last offset of the key in `[start, end)`. Records that are older than `newest` are not read."""
         if self.newest is not None:
-            start = max(start, await self._broker.records.find_timestamp(partition, self.newest[1].timestamp_ms))
+            start = max(start, await self._logs.records.find_timestamp(partition, self.newest[1].timestamp_ms))
         step = _FIRST_STEP
-        while end > (start := max(start, self._broker.records.bounds(partition).log_start_offset)):
+        while end > (start := max(start, self._logs.records.bounds(partition).log_start_offset)):
             begin = max(start, end - step)
             if (found := await self._scan_forwards(partition, begin, end)) is not None:
                 return found
@@ -106,7 +108,7 @@ class _Lookup:
         last: int | Damaged | UnreadableBatch | None = None
         while offset < end:
             try:
-                chunk = await read(self._broker, partition, offset, READ_SIZE)
+                chunk = await read(self._logs, partition, offset, READ_SIZE)
             except OffsetOutOfRange as error:  # deleted meanwhile
                 last, offset = None, max(error.log_start_offset, offset + 1)
                 continue
@@ -128,7 +130,7 @@ class _Lookup:
     async def _record_at(self, partition: TopicPartition, offset: int) -> BatchRecord | None:
         """None if it has been removed."""
         try:
-            data = (await read(self._broker, partition, offset, 1)).data
+            data = (await read(self._logs, partition, offset, 1)).data
         except OffsetOutOfRange:
             return None
         for position, header in batches.headers(data):

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.records import RecordPage, records_in, size_of
+from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import LAST_BATCHES_SIZE_MAX, LAST_FRAMES_SIZE_MAX, READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
@@ -23,10 +23,10 @@ _FEW = 500
 _Result = TypeVar("_Result")
 
 
-async def read(broker: BrokerCore, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+async def read(logs: TopicLogs, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
     """See `Records.read`; does not wait if the data is in the page cache."""
-    chunk = broker.records.read_nowait(partition, offset, size_max)
-    return await broker.records.read(partition, offset, size_max) if chunk is None else chunk
+    chunk = logs.records.read_nowait(partition, offset, size_max)
+    return await logs.records.read(partition, offset, size_max) if chunk is None else chunk
 
 
 async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[_Result]]) -> _Result:
@@ -39,17 +39,17 @@ async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[
 
 
 async def find_records(
-    broker: BrokerCore, partition: TopicPartition, offset: int, count_max: int, size_max: int
+    logs: TopicLogs, partition: TopicPartition, offset: int, count_max: int, size_max: int
 ) -> RecordPage:
     """The records available from `offset` on: at most `count_max`, and about `size_max` bytes.
 
     At least one, if there is one. Raises: OffsetOutOfRange, Damaged, UnreadableBatch, UnknownTopic, UnknownPartition.
     """
-    topic = broker.topics.check_partition(partition)
+    topic = logs.topics.check_partition(partition)
     found: list[BatchRecord] = []
     size = 0
     while True:
-        chunk = await read(broker, partition, offset, min(READ_SIZE, size_max))
+        chunk = await read(logs, partition, offset, min(READ_SIZE, size_max))
         if not chunk.data:
             return RecordPage(found, max(offset, chunk.next_offset))  # it may have been inside the last message
         try:
@@ -79,22 +79,22 @@ def _is_compressed(topic: TopicMetadata, chunk: Chunk) -> bool:
     return any(header.compression != Compression.NONE for _, header in batches.headers(chunk.data))
 
 
-async def offset_of_last(broker: BrokerCore, partition: TopicPartition, count: int) -> int:
+async def offset_of_last(logs: TopicLogs, partition: TopicPartition, count: int) -> int:
     """The offset at which the last `count` records begin; that of the first record if there are fewer.
 
     In a plain topic, LAST_FRAMES_SIZE_MAX are searched for them. Elsewhere, what is too large to search (or damaged) is
     counted by offsets, which markers and aborted records have, too.
     """
-    bounds = broker.records.bounds(partition)
+    bounds = logs.records.bounds(partition)
     start, end = bounds.log_start_offset, bounds.visible_end
-    topic = broker.topics.get(partition.topic)
+    topic = logs.topics.get(partition.topic)
     if count == 0:
         return end
     step = _FIRST_STEP_SIZE if topic.format is Format.PLAIN else count
     while True:
         offset = max(start, end - step)
         try:
-            offsets = await _offsets(broker, topic, partition, offset, end)
+            offsets = await _offsets(logs, topic, partition, offset, end)
         except (_TooLarge, Damaged):
             return max(start, end - count)
         if len(offsets) >= count:
@@ -109,12 +109,12 @@ class _TooLarge(Exception):
 
 
 async def _offsets(
-    broker: BrokerCore, topic: TopicMetadata, partition: TopicPartition, offset: int, end: int
+    logs: TopicLogs, topic: TopicMetadata, partition: TopicPartition, offset: int, end: int
 ) -> list[int]:
     """The offsets of all records at or after `offset`."""
     found: list[int] = []
     size = 0
-    while offset < end and (chunk := await read(broker, partition, offset, READ_SIZE)).data:
+    while offset < end and (chunk := await read(logs, partition, offset, READ_SIZE)).data:
         size += len(chunk.data)
         if chunk.is_plain(topic):
             starts, _ = frames.walk(chunk.data)

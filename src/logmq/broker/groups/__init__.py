@@ -9,6 +9,7 @@ group_type.py    what a type of group supplies
 classic/         the type for the classic protocol
 consumer/        the type for KIP-848
 share/           the type for groups that work on queues (KIP-932)
+group_queues.py  what groups need from the queues
 offsets.py       the table of committed offsets and members; pending.py has those of undecided transactions
 admin.py         the administration of groups across all brokers; reports.py has its results
 subscription.py  the topics in the metadata that a member joins with

@@ -8,8 +8,8 @@ while it has no members, except to and from `share`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, TypeVar
 
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, ClassicProtocol
@@ -17,6 +17,7 @@ from logmq.broker.groups.classic.member import NO_GENERATION, Caller
 from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.expected import ExpectedMembers
+from logmq.broker.groups.group_queues import GroupQueues
 from logmq.broker.groups.group_type import GroupType
 from logmq.broker.groups.offsets import CommittedOffsets, check_group_name
 from logmq.broker.groups.refusal import GroupRefusal
@@ -25,6 +26,7 @@ from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.groups.share.group import ShareGroup
 from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.groups.subscription import CONSUMER
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
 from logmq.clock import Clock
@@ -35,9 +37,6 @@ from logmq.model import TopicPartition
 from logmq.storage.engine import Node
 from logmq.turns import in_turns
 
-if TYPE_CHECKING:
-    from logmq.broker.groups.groups import QueueHost
-
 GROUP_TYPES: tuple[type[GroupType[Any]], ...] = (ClassicGroups, ConsumerGroups, ShareGroups)
 
 Type = TypeVar("Type", bound=GroupType[Any])
@@ -47,22 +46,24 @@ _EXPIRY_TURN_GROUP_COUNT = 500
 
 
 class GroupCoordinator:
-    """Belongs to the event loop's thread."""
+    """The groups of one partition of `__consumer_offsets`, of all types. Not thread-safe."""
 
     def __init__(
         self,
         offsets: CommittedOffsets,
         topics: Topics,
         settings: GroupSettings,
+        queue_registry: QueueRegistry,
+        queues: Callable[[], GroupQueues],
         config: Config,
         clock: Clock,
         *,
         expected: ExpectedMembers | None = None,
         share: int = 1,
-        host: QueueHost | None = None,
     ) -> None:
-        """The limits on groups are divided among `share` coordinators. Without `host` there are no queues."""
-        self._host = host
+        """The limits on groups are divided among `share` coordinators."""
+        self.queue_registry = queue_registry
+        self.queues = queues
         self.offsets = offsets
         self.topics = topics
         self.settings = settings
@@ -71,7 +72,7 @@ class GroupCoordinator:
         self.share = share
         self._clock = clock
         self._types = {kind.name: kind(self) for kind in GROUP_TYPES}
-        self._started_ms = self.now_ms()
+        self.started_ms = self.now_ms()
         self._expiry_timer: asyncio.TimerHandle | None = None
         self._expiring: asyncio.Task[None] | None = None
 
@@ -111,12 +112,6 @@ class GroupCoordinator:
         """What answers JoinGroup and the like for a group. A consumer group accepts such members, too (KIP-848)."""
         consumer_groups = self.groups_of(ConsumerGroups)
         return consumer_groups if consumer_groups.has_members(name) else self.groups_of(ClassicGroups)
-
-    @property
-    def host(self) -> QueueHost:
-        """The broker's queues."""
-        assert self._host is not None
-        return self._host
 
     def is_share(self, name: str) -> bool:
         """Whether the group works on queues."""
@@ -238,12 +233,11 @@ class GroupCoordinator:
         return bool(self.offsets.of_group(name) or self.offsets.pending(name))
 
     def _has_queues(self, name: str) -> bool:
-        return self._host is not None and bool(self._host.queue_registry.of_group(name))
+        return bool(self.queue_registry.of_group(name))
 
     def names(self) -> set[str]:
         """The names of all groups."""
-        with_queues = () if self._host is None else self._host.queue_registry
-        here = [name for name in with_queues if index_of(name, self.share) == self.offsets.partition.index]
+        here = [name for name in self.queue_registry if index_of(name, self.share) == self.offsets.partition.index]
         return set(self.offsets.groups()).union(here, *(kind.groups for kind in self._types.values()))
 
     def overviews(self) -> list[GroupOverview]:
@@ -277,7 +271,7 @@ class GroupCoordinator:
             return GroupRefusal.GROUP_NOT_EMPTY
         if self._has_queues(name):
             try:
-                await self.host.queues.delete(name)
+                await self.queues().delete(name)
             except GroupHasMembers:
                 return GroupRefusal.GROUP_NOT_EMPTY
         if self._has_offsets(name):
@@ -325,7 +319,7 @@ class GroupCoordinator:
         if kind is not None and group is not None and not kind.knows_subscriptions(group):
             return
         # By the monotonic clock: a machine that keeps no time while it is off sets the other one after the start.
-        if self.now_ms() - max(self._started_ms, 0 if kind is None else kind.emptied_ms(name)) < retention_ms:
+        if self.now_ms() - max(self.started_ms, 0 if kind is None else kind.emptied_ms(name)) < retention_ms:
             return
         latest_ms = self._clock.now_ms() - retention_ms
         expired = {one for one, offset in self.offsets.of_group(name).items() if offset.committed_ms <= latest_ms}

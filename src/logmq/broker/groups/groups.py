@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.expected import ExpectedMembers
 from logmq.broker.groups.offsets import CommittedOffsets, check_group_name
 from logmq.broker.groups.reports import GroupOverview
 from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import Router
 from logmq.broker.topics import Topics
@@ -27,20 +28,7 @@ from logmq.storage.engine import LogStore
 if TYPE_CHECKING:
     from logmq.broker.groups.classic.groups import ClassicProtocol
     from logmq.broker.groups.coordinator import GroupCoordinator
-    from logmq.broker.queues.queues import Queues
-    from logmq.broker.queues.registry import QueueRegistry
-
-
-class QueueHost(Protocol):
-    """The broker, as far as share groups need it."""
-
-    queue_registry: QueueRegistry
-    started_ms: int
-
-    @property
-    def queues(self) -> Queues:
-        """The work queues, which may have to be loaded."""
-        ...
+    from logmq.broker.groups.group_queues import GroupQueues
 
 
 class OffsetsPartition:
@@ -65,7 +53,7 @@ class OffsetsPartition:
 
 
 class Groups:
-    """Belongs to the event loop's thread.
+    """The groups that this broker coordinates. Not thread-safe.
 
     Methods that take the name of a group raise NotCoordinator if another broker coordinates it, CoordinatorLoading if
     this one will in a moment, and InvalidGroupName. The others cover only the groups that this broker coordinates.
@@ -76,18 +64,20 @@ class Groups:
         store: LogStore,
         topics: Topics,
         settings: GroupSettings,
+        queue_registry: QueueRegistry,
+        queues: Callable[[], GroupQueues],
         config: Config,
         clock: Clock,
         router: Router | None = None,
     ) -> None:
-        """`store` must be this broker's own."""
+        """`store` must be this broker's own. `queues` is called only for share groups, as it may load modules."""
         self._store = store
         self._topics = topics
         self.settings = settings
         self._config = config
         self._clock = clock
-        self.queue_host: QueueHost | None = None
-        """To be set before the coordinators are opened."""
+        self._queue_registry = queue_registry
+        self._queues = queues
         self.expected = ExpectedMembers(clock)
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(store, topics, OFFSETS_TOPIC, self._load, partition_count=count, router=router)
@@ -110,11 +100,12 @@ class Groups:
             offsets,
             self._topics,
             self.settings,
+            self._queue_registry,
+            self._queues,
             self._config,
             self._clock,
             expected=self.expected,
             share=self.coordinators.partition_count,
-            host=self.queue_host,
         )
         coordinator.start()
         return coordinator
@@ -139,9 +130,9 @@ class Groups:
 
     async def refresh_queues(self) -> None:
         """In a cluster, learn of the queues that other brokers have created or deleted by now. Raises: Unavailable."""
-        if self.queue_host is not None and self.coordinators.router is not None:
+        if self.coordinators.router is not None:
             await self._topics.refresh()
-            await self.queue_host.queue_registry.reload()
+            await self._queue_registry.reload()
 
     def offsets_of(self, name: str) -> Mapping[TopicPartition, StoredOffset]:
         """The offsets that a group has committed."""

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from logmq.broker.groups.offsets import check_group_name
-from logmq.broker.queues.registry import QueueRegistry
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.config import SETTINGS, Config
 from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, QUEUE_SETTINGS
 from logmq.config.kinds import SettingKind
@@ -44,15 +44,14 @@ def kind_of(name: str) -> SettingKind[Any]:
 class GroupSettings:
     """The settings of all groups. Belongs to the event loop's thread."""
 
-    def __init__(self, meta: Meta, config: Config, queues: QueueRegistry | None = None) -> None:
+    def __init__(self, meta: Meta, config: Config, queues: QueueRegistry) -> None:
         self._meta = meta
-        self._queues = QueueRegistry(meta) if queues is None else queues
+        self._queues = queues
         self._config = config
         self._by_group: dict[str, dict[str, Any]] = {}
         self.version = 0
         """Grows with every change."""
-        self.on_altered: Callable[[str], Awaitable[None]] | None = None
-        """Awaited with the name of a group after `alter` has stored its settings."""
+        self._listeners: list[Callable[[str], Awaitable[None]]] = []
         self._changing = asyncio.Lock()
 
     async def reload(self) -> None:
@@ -106,8 +105,12 @@ class GroupSettings:
                 values.pop(NAMED_BY, None)
                 values |= {NAMED_BY: list(named_by)} if named_by else {}
             await self._store(group, values)
-        if self.on_altered is not None:
-            await self.on_altered(group)
+        for listener in self._listeners:
+            await listener(group)
+
+    def on_altered(self, listener: Callable[[str], Awaitable[None]]) -> None:
+        """Await `listener` with the name of a group whenever `alter` has stored its settings."""
+        self._listeners.append(listener)
 
     async def restore(self, group: str, values: Mapping[str, Any]) -> None:
         """Replace a group's settings by a copy of what `own` once returned. Raises: DiskFull, Unavailable."""

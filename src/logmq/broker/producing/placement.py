@@ -13,9 +13,10 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from logmq.broker.broker import BrokerCore
+from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.keys import keys_of
 from logmq.broker.consuming.reading import read
+from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
@@ -69,8 +70,9 @@ class _Sample:
 class KeyPlacement:
     """Chooses the partitions of keys for one broker."""
 
-    def __init__(self, broker: BrokerCore, clock: Clock) -> None:
-        self._broker = broker
+    def __init__(self, logs: TopicLogs, key_indexes: KeyIndexes, clock: Clock) -> None:
+        self._logs = logs
+        self._key_indexes = key_indexes
         self._clock = clock
         self._samples: dict[int, _Sample] = {}
         """By the id of the topic, which a recreated topic does not share."""
@@ -91,7 +93,7 @@ class KeyPlacement:
 
     async def _existing(self, topic: TopicMetadata, keys: Collection[bytes]) -> dict[bytes, int]:
         """The partitions of those keys that a compacted topic has in only one of their two possible ones."""
-        index = self._broker.key_indexes.of(topic)
+        index = self._key_indexes.of(topic)
         if index is None:
             return {}
         partitions, count = topic.partitions(), topic.partition_count
@@ -101,7 +103,7 @@ class KeyPlacement:
         needed = [partitions[each] for each in {each for both in possible.values() if len(both) > 1 for each in both}]
         try:
             async with asyncio.timeout(_SAMPLING_TIME_MAX_S):
-                await self._broker.refresh_bounds(needed)
+                await self._logs.refresh_bounds(needed)
             for partition in needed:
                 await index.update(partition)
         except (LogMQError, TimeoutError):  # the append reports it, if it concerns its partition
@@ -136,17 +138,17 @@ class KeyPlacement:
         return sample
 
     async def _fill(self, sample: _Sample, topic: TopicMetadata) -> None:
-        await self._broker.refresh_bounds(topic.partitions())
-        used = [each for each in topic.partitions() if self._broker.records.bounds(each).lag(0)]
+        await self._logs.refresh_bounds(topic.partitions())
+        used = [each for each in topic.partitions() if self._logs.records.bounds(each).lag(0)]
         for partition in used[:_PARTITION_COUNT]:
             with suppress(LogMQError):
                 for key in await self._last_keys(sample, partition):
                     sample.add(key, partition.index)
 
     async def _last_keys(self, sample: _Sample, partition: TopicPartition) -> set[bytes]:
-        bounds = self._broker.records.bounds(partition)
+        bounds = self._logs.records.bounds(partition)
         start = max(bounds.log_start_offset, bounds.visible_end - _RECORD_COUNT)
-        chunk = await read(self._broker, partition, start, _READ_SIZE)
+        chunk = await read(self._logs, partition, start, _READ_SIZE)
         sample.record_count += bounds.visible_end - start
         sample.size += len(chunk.data)
         found: set[bytes] = set()

@@ -10,7 +10,7 @@ only offsets; the messages stay in their topic, and are read when a worker takes
 workers and tools send and receive.
 
     queues.py        the operations, which work on any broker of a cluster
-    registry.py      which queues exist, kept in Meta
+    context.py       all that they use of the rest of the broker; ../queue_registry.py knows which queues exist
     coordinator.py   the queues of one partition of the internal topic: loading, creating, long polls
     recovery.py      fits a loaded queue to a topic and a Meta that may be lost, older or newer
     served.py        a queue with its intake and its dead letters; from ready jobs to a response

@@ -52,15 +52,13 @@ def report(served: ServedQueue) -> QueueReport:
     indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
     partitions = [queue.state.partitions[index] for index in indexes]
     unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
-    held = [None if topic is None else served.intake.held_back.jobs(index) for index in indexes]
-    ready = [one for jobs in partitions for one in jobs.due] + [one.ready for one in held if one]
-    delayed = [jobs.delayed for jobs in partitions] + [one.delayed for one in held if one]
-    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked)] + [one.ready for one in held if one]
+    held = [_held(served, index) for index in indexes]
+    ready = [one for index in indexes for one in _lists(served, index, {JobState.READY})]
+    delayed = [one for index in indexes for one in _lists(served, index, {JobState.DELAYED})]
+    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked)] + [one.ready for one in held]
     oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
     due_ms = min([one.lowest_value() for one in delayed])
-    not_read = [
-        count + (one.ready.count + one.delayed.count if one else 0) for count, one in zip(unread, held, strict=True)
-    ]
+    not_read = [count + one.ready.count + one.delayed.count for count, one in zip(unread, held, strict=True)]
     return QueueReport(
         group=queue.state.group,
         topic=queue.state.topic,
@@ -132,12 +130,17 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
 
 def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[JobList]:
     """The lists of a partition that have the jobs in these states, including those behind an open transaction."""
-    jobs, held = served.queue.state.partitions[index], served.intake.held_back.jobs(index) or HeldJobs(0)
+    jobs, held = served.queue.state.partitions[index], _held(served, index)
     lists: list[JobList] = []
     lists += [*jobs.due, held.ready] if JobState.READY in states else []
     lists += [jobs.delayed, held.delayed] if JobState.DELAYED in states else []
     lists += jobs.dead.values() if JobState.DEAD in states else []
     return lists
+
+
+def _held(served: ServedQueue, index: int) -> HeldJobs:
+    """The jobs of a partition that are behind an open transaction."""
+    return (None if served.queue.awaits_topic else served.intake.held_back.jobs(index)) or HeldJobs(0)
 
 
 def _failed(jobs: PartitionState, index: int, start: int) -> Iterator[JobReport]:
@@ -219,7 +222,7 @@ async def _purge(served: ServedQueue) -> int:
     async with intake.lock:
         topic = queue.topic()
         for index, partition in enumerate(topic.partitions()):
-            jobs, bounds = queue.state.partitions[index], queue.context.broker.records.bounds(partition)
+            jobs, bounds = queue.state.partitions[index], queue.context.logs.records.bounds(partition)
             count += jobs.waiting_count + intake.backlog.count(topic, index)
             queue.log.change(Purged(queue.state.number, index, NEVER))
             queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))

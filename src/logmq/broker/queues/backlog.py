@@ -25,14 +25,14 @@ class Backlog:
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
-        self._broker = queue.context.broker
+        self._logs = queue.context.logs
         self._densities: dict[int, float] = {}
         """The unread messages per offset, for the partitions in which that has been measured."""
 
     def bounds(self, index: int) -> Bounds | None:
         """Those of a partition; None if another broker leads it and has not been asked yet."""
         try:
-            return self._broker.records.bounds(TopicPartition(self._queue.state.topic, index))
+            return self._logs.records.bounds(TopicPartition(self._queue.state.topic, index))
         except NotLeader:
             return None
 
@@ -68,7 +68,7 @@ class Backlog:
 
     async def measure(self, topic: TopicMetadata, *, again: bool) -> None:
         """Count the unread messages, or take a sample of them if that would be too slow. `again`: also known ones."""
-        counter = RecordCounter(self._broker, self._queue.context.reader.gaps)
+        counter = RecordCounter(self._logs, self._queue.context.reader.gaps)
         for index in range(topic.partition_count):
             if (
                 (again or index not in self._densities)
@@ -82,7 +82,7 @@ class Backlog:
         partition, uncommitted = TopicPartition(topic.name, index), self._queue.settings.reads_uncommitted
         cursor = self._queue.state.partitions[index].cursor
         if topic.format is Format.BATCH and not uncommitted:
-            for snapshot in (await take_snapshots(self._broker, [partition])).values():
+            for snapshot in (await take_snapshots(self._logs, [partition])).values():
                 count = await counter.count(snapshot, cursor)
                 if count.exact:
                     return count.value / max(1, snapshot.bounds.lag(cursor))

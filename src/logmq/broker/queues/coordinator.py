@@ -16,10 +16,11 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from logmq.broker.groups.reports import SHARE
+from logmq.broker.queue_registry import Registration
 from logmq.broker.queues import admin
-from logmq.broker.queues.queue import Queue, QueueContext
+from logmq.broker.queues.context import QueueContext
+from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.recovery import Recovery, restore_settings
-from logmq.broker.queues.registry import Registration
 from logmq.broker.queues.served import Handout, ServedQueue
 from logmq.broker.queues.state import Created, Deleted, QueueState, Scanned, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
@@ -48,14 +49,14 @@ _SERVED_TURN = attrgetter("queue.served_turn")
 
 
 class QueueCoordinator:
-    """Belongs to the event loop's thread."""
+    """Loads, creates and deletes the queues of one partition, and serves their workers. Not thread-safe."""
 
     def __init__(self, log: StateLog, context: QueueContext) -> None:
         """The log must be loaded."""
         self.log = log
         self._context = context
-        self._broker = context.broker
-        self._registry = context.broker.queue_registry
+        self._logs = context.logs
+        self._registry = context.registry
         self._queues: dict[tuple[str, str], ServedQueue] = {}
         """By group and topic."""
         self._changing = asyncio.Lock()
@@ -70,7 +71,7 @@ class QueueCoordinator:
     async def start(self, registered: Mapping[tuple[str, str], Registration]) -> None:
         """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
         states = {(state.group, state.topic): state for state in self.log.queues.values()}
-        restored = await restore_settings(self._context, states.values(), registered) if self._broker.alone else ()
+        restored = await restore_settings(self._context, states.values(), registered) if self._logs.alone else ()
         keys = in_turns(sorted({*states, *registered}), _LOADED_PER_TURN)
         queues = [await self._load(key, states.get(key), registered.get(key)) async for key in keys]
         # Only now, as the defaults of a group depend on all its entries.
@@ -83,7 +84,7 @@ class QueueCoordinator:
                 problem = "meta.sqlite did not have the group's latest settings; they were restored from the queue"
                 queue.report_problem("settings", problem)
             served = self._queues[state.group, state.topic] = ServedQueue(queue)
-            if self._broker.alone:
+            if self._logs.alone:
                 async with served.dead_letters.lock:
                     with suppress(LogMQError):
                         await served.dead_letters.recover()
@@ -117,10 +118,10 @@ class QueueCoordinator:
     ) -> QueueState:
         starts = dict(registration.starts)
         with suppress(LogMQError):  # then what has been deleted since is reported as lost
-            partitions = self._broker.topics.get(topic).partitions()
-            await self._broker.refresh_bounds(partitions)
+            partitions = self._logs.topics.get(topic).partitions()
+            await self._logs.refresh_bounds(partitions)
             for one in partitions:
-                starts[one.index] = max(starts.get(one.index, 0), self._broker.records.bounds(one).log_start_offset)
+                starts[one.index] = max(starts.get(one.index, 0), self._logs.records.bounds(one).log_start_offset)
         if old is not None:
             self.log.change(Deleted(old.number))
         return self._add_state(group, topic, registration.topic_id, registration.version, starts)
@@ -137,7 +138,7 @@ class QueueCoordinator:
         """The queue of a group for a topic. Raises: UnknownQueue, UnknownTopic."""
         served = self._queues.get((group, topic))
         if served is None:
-            self._broker.topics.get(topic)
+            self._logs.topics.get(topic)
             raise UnknownQueue(group, topic)
         served.queue.topic()
         return served
@@ -164,7 +165,7 @@ class QueueCoordinator:
         return await self.open(group, topic, is_kafka=is_kafka or topic in self._registry.of_group(group))
 
     async def _open(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
-        await self._broker.topics.find(name)
+        await self._logs.topics.find(name)
         await self._forget_if_stale(group, name)
         async with self._changing:
             served = self._queues.get((group, name))
@@ -179,25 +180,25 @@ class QueueCoordinator:
             return served
 
     async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
-        broker = self._broker
+        logs, context = self._logs, self._context
         if len(self._registry) >= QUEUE_COUNT_MAX:
             raise TooManyQueues(QUEUE_COUNT_MAX)
         with suppress(UnknownGroup):
-            if (kind := (await broker.group_admin.report(group)).overview.type) != SHARE:
+            if (kind := (await context.report_group(group)).overview.type) != SHARE:
                 raise GroupInUse(group, kind)
-        if not broker.alone:  # the group's settings may have been changed a moment ago, at another broker
-            await broker.topics.refresh()
-            await broker.groups.settings.reload()
-        topic = broker.topics.get(name)
+        if not logs.alone:  # the group's settings may have been changed a moment ago, at another broker
+            await logs.topics.refresh()
+            await context.group_settings.reload()
+        topic = logs.topics.get(name)
         kafka_only = is_kafka and self._registry.is_kafka_only(group)
-        settings = queue_settings(broker.groups.settings.own(group), broker.config, kafka_only=kafka_only)
+        settings = queue_settings(context.group_settings.own(group), context.config, kafka_only=kafka_only)
         starts = await self._starts(topic, settings)
         state = self._add_state(group, name, topic.id, self._next_version(0), starts)
         if (copy := self._new_copy(state, kafka_only=is_kafka)) is not None:
             self._store_copy(state, copy)
         try:
             await self.log.flush()
-            await self._register(state, kafka_only=is_kafka, is_limited=broker.config.authentication == "required")
+            await self._register(state, kafka_only=is_kafka, is_limited=context.config.authentication == "required")
         except LogMQError:
             self.log.change(Deleted(state.number))
             raise
@@ -216,15 +217,15 @@ class QueueCoordinator:
 
     async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
         """Where a new queue starts in each partition."""
-        await self._broker.refresh_bounds(topic.partitions())
+        await self._logs.refresh_bounds(topic.partitions())
         starts = {}
         for partition in topic.partitions():
-            bounds, offset = self._broker.records.bounds(partition), -1
+            bounds, offset = self._logs.records.bounds(partition), -1
             if settings.start == "earliest":
                 offset = bounds.log_start_offset
             elif settings.start != "latest":
                 time_ms = self._context.clock.now_ms() - start_age_ms(settings.start)
-                offset, _ = await self._broker.find_timestamp(partition, max(0, time_ms))
+                offset, _ = await self._logs.find_timestamp(partition, max(0, time_ms))
             end = bounds.high_watermark if settings.reads_uncommitted else bounds.last_stable_offset
             starts[partition.index] = end if offset < 0 else max(offset, bounds.log_start_offset)
         return starts
@@ -289,14 +290,14 @@ class QueueCoordinator:
     def _is_stale(self, served: ServedQueue) -> bool:
         """Whether its topic has been deleted, as far as this broker knows."""
         try:
-            return self._broker.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
+            return self._logs.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
         except UnknownTopic:
             return not served.queue.awaits_topic
 
     async def _forget_if_stale(self, group: str, topic: str) -> None:
         served = self._queues.get((group, topic))
         if served is not None and self._is_stale(served):
-            await self._broker.topics.refresh()
+            await self._logs.topics.refresh()
             async with self._changing:
                 if self._queues.get((group, topic)) is served and self._is_stale(served):
                     served.close(UnknownTopic(topic))
@@ -310,11 +311,11 @@ class QueueCoordinator:
         Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
         """
         partitions = [TopicPartition(name, index) for index in offsets]
-        await self._broker.topics.find(name)
-        await self._broker.refresh_bounds(partitions)
+        await self._logs.topics.find(name)
+        await self._logs.refresh_bounds(partitions)
         for partition in partitions:
-            self._broker.topics.check_partition(partition)
-            bounds = self._broker.records.bounds(partition)
+            self._logs.topics.check_partition(partition)
+            bounds = self._logs.records.bounds(partition)
             if not 0 <= offsets[partition.index] <= bounds.high_watermark:
                 raise OffsetOutOfRange(offsets[partition.index], bounds.log_start_offset, bounds.high_watermark)
         served = await self.find_or_create(group, name, is_kafka=is_kafka)
@@ -324,7 +325,7 @@ class QueueCoordinator:
             self._check_idle(served)
             version = self._next_version(state.version)
             for partition in partitions:
-                start = max(offsets[partition.index], self._broker.records.bounds(partition).log_start_offset)
+                start = max(offsets[partition.index], self._logs.records.bounds(partition).log_start_offset)
                 self.log.change(Sought(state.number, partition.index, start, version))
             served.queue.forget_order()
             served.intake.restart()
@@ -379,8 +380,8 @@ class QueueCoordinator:
 
     def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
         """None if the queue's copy is up to date. A cluster needs none, as it cannot lose Meta alone."""
-        old, values = state.settings, dict(self._broker.groups.settings.own(state.group))
-        if not self._broker.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
+        old, values = state.settings, dict(self._context.group_settings.own(state.group))
+        if not self._logs.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
             return None
         known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
         return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, *known, 0)))
@@ -455,7 +456,7 @@ class QueueCoordinator:
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
         """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
-        handout, needs_commit = Handout(request), not self._broker.alone
+        handout, needs_commit = Handout(request), not self._logs.alone
         try:
             for served in sorted(queues, key=_SERVED_TURN):
                 if handout.is_full:

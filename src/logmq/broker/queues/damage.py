@@ -24,7 +24,7 @@ class Damage:
         self._partitions = queue.state.partitions
         self._ranges: defaultdict[int, set[Range]] = defaultdict(set)
         self._recheck_s = queue.context.clock.monotonic() + QUEUE_RECHECK_S
-        for partition, start, end in queue.context.broker.store.recovery.unreadable:
+        for partition, start, end in queue.context.logs.store.recovery.unreadable:
             if partition.topic == queue.state.topic:
                 self.note(partition.index, Range(start, end))
         self.report()

@@ -73,7 +73,8 @@ class DeadLetters:
         self._queue = queue
         self._damage = damage
         self._state = queue.state
-        self._broker = queue.context.broker
+        self._context = queue.context
+        self._logs = queue.context.logs
         self._task: asyncio.Task[None] | None = None
         self._waiting: list[asyncio.Future[None]] = []
         self._producer: tuple[int, int] | None = None
@@ -82,7 +83,7 @@ class DeadLetters:
         """Where each dead-letter partition began when it was last checked."""
         self._has_usual_name = False
         """Whether the usual name of the automatic topic is known to be this queue's."""
-        queue.on_failed = self.start
+        queue.on_failed(self.start)
         self.start()
 
     def close(self) -> None:
@@ -94,7 +95,7 @@ class DeadLetters:
     def topic_name(self) -> str | None:
         """The dead-letter topic that the settings name now."""
         group, topic = self._state.group, self._state.topic
-        entry = self._broker.queue_registry.of_group(group).get(topic)
+        entry = self._context.registry.of_group(group).get(topic)
         is_unique = entry is not None and entry.has_unique_name
         return dead_letter_topic(group, topic, self._queue.settings.dead_letter_topic, is_unique=is_unique)
 
@@ -102,9 +103,9 @@ class DeadLetters:
         """Take a unique name for the automatic topic if another queue has the usual one. Raises: Unavailable."""
         group, topic = self._state.group, self._state.topic
         if not self._has_usual_name and self.topic_name() == dead_letter_topic(group, topic, AUTOMATIC):
-            self._has_usual_name = not await is_name_taken(self._broker, group, topic)
+            self._has_usual_name = not await is_name_taken(self._context, group, topic)
             if not self._has_usual_name:
-                await self._broker.queue_registry.update(group, topic, has_unique_name=True)
+                await self._context.registry.update(group, topic, has_unique_name=True)
 
     def start(self) -> None:
         """Move the failed jobs in the background."""
@@ -194,7 +195,7 @@ class DeadLetters:
 
     def _charge(self, user: str, size: int) -> bool:
         """Charge letters to a user's produce quota. Returns whether it is exceeded."""
-        users = self._broker.queue_users
+        users = self._context.users()
         return bool(user and users is not None and users.charge_produce(user, size))
 
     def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
@@ -205,7 +206,7 @@ class DeadLetters:
         return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
 
     async def _open_target(self, name: str) -> TopicMetadata:
-        source, topics = self._queue.topic(), self._broker.topics
+        source, topics = self._queue.topic(), self._logs.topics
         if name == source.name:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
         self._check_rights(name)
@@ -214,7 +215,7 @@ class DeadLetters:
         except UnknownTopic:
             if self._queue.settings.dead_letter_topic != AUTOMATIC:
                 raise
-            settings = settings_for(self._broker, self._state.group, source)
+            settings = settings_for(self._context, self._state.group, source)
             with suppress(TopicExists):
                 await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
             target = await topics.find(name)
@@ -225,7 +226,7 @@ class DeadLetters:
 
     def _check_rights(self, target: str) -> None:
         """Dead letters are copied with the rights of the user who named their topic. Raises: InvalidSetting."""
-        users, source = self._broker.queue_users, self._state.topic
+        users, source = self._context.users(), self._state.topic
         if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
             user, address = named_by
             if users is None or not users.may_copy(user, address, source, target):
@@ -250,7 +251,7 @@ class DeadLetters:
 
     async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
         if self._producer is None or self._producer[1] >= _EPOCH_MAX:
-            self._producer = await self._broker.producer_ids.next(), -1
+            self._producer = await self._context.new_producer_id(), -1
         self._producer = self._producer[0], self._producer[1] + 1
         move = Move(index, list(letters), destination, *self._producer)
         self._queue.log.change(Moving(self._state.number, move))
@@ -286,7 +287,7 @@ class DeadLetters:
         append = Append(
             partition, data, (0,), (0,), count, now_ms, ProducerBatch(move.producer_id, move.epoch, 0, count)
         )
-        (place,) = all_stored(await self._broker.records.append([append]))
+        (place,) = all_stored(await self._logs.records.append([append]))
         failed = self._state.partitions[move.partition].failed
         attempts = [failed[offset].attempts for offset in move.offsets]
         jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
@@ -303,7 +304,7 @@ class DeadLetters:
         if letter is None or _TIME_HEADER not in dict(letter.headers):
             return None
         # Each failure makes a new letter, so without this a limited queue could keep the message for ever.
-        message, age_ms = original_of(letter, offset), age_max_ms(self._broker, self._state.group, self._queue.topic())
+        message, age_ms = original_of(letter, offset), age_max_ms(self._context, self._state.group, self._queue.topic())
         return (
             message if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms else None
         )
@@ -320,7 +321,7 @@ class DeadLetters:
     def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
         """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
         needed: dict[str, dict[int, int]] = {}
-        is_limited = self._broker.queue_registry.is_limited(self._state.group, self._state.topic)
+        is_limited = self._context.registry.is_limited(self._state.group, self._state.topic)
         for jobs in self._state.partitions.values() if self._queue.settings.holds_retention and not is_limited else ():
             for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
                 if letters.count:
@@ -333,10 +334,10 @@ class DeadLetters:
         await self.lookup.check()
         await self.choose_name()
         if self._queue.settings.dead_letter_topic == AUTOMATIC and (name := self.topic_name()) is not None:
-            topic = self._broker.topics.get(name)
+            topic = self._logs.topics.get(name)
             if topic.is_found and not topic.overrides:
-                settings = settings_for(self._broker, self._state.group, self._queue.topic())
-                await self._broker.topics.alter(name, overrides=settings)
+                settings = settings_for(self._context, self._state.group, self._queue.topic())
+                await self._logs.topics.alter(name, overrides=settings)
 
     async def forget_deleted(self) -> None:
         """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
@@ -345,8 +346,8 @@ class DeadLetters:
         for destination in sorted([one for one in in_use if not one.is_lost]):
             partition, start = TopicPartition(destination.topic, destination.partition), NEVER
             if (topic := await self.lookup.topic_of(destination)) is not None and topic.id == destination.topic_id:
-                await self._broker.refresh_bounds([partition])
-                start = self._broker.records.bounds(partition).log_start_offset
+                await self._logs.refresh_bounds([partition])
+                start = self._logs.records.bounds(partition).log_start_offset
             if start > self._starts.get(destination, 0):
                 for index in list(partitions):
                     await self._forget_before(index, destination, start)

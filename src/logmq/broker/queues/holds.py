@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
+from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.job_list import NEVER
-from logmq.broker.queues.queue import Queue, QueueContext
+from logmq.broker.queues.queue import Queue
 from logmq.config import Config
 from logmq.config.quantities import DAY, show_duration
 from logmq.errors import LogMQError, UnknownTopic
@@ -20,18 +21,15 @@ from logmq.model import TopicMetadata
 from logmq.storage.engine import LogStore
 from logmq.turns import Turns, in_turns
 
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
-
 _QUEUES_PER_TURN = 500
 
 Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
 """The first offset that each queue needs, by topic, group and partition."""
 
 
-def age_max_ms(broker: BrokerCore, group: str, topic: TopicMetadata) -> int | None:
+def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int | None:
     """How old a message can get in a queue; None if it may stay for ever."""
-    return _limited_age_ms(topic, broker.config) if broker.queue_registry.is_limited(group, topic.name) else None
+    return _limited_age_ms(topic, context.config) if context.registry.is_limited(group, topic.name) else None
 
 
 def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
@@ -53,7 +51,7 @@ def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]
         problems.append(f"jobs have been ready for over {show_duration(lag_ms)}, which holds compaction back; {advice}")
     elif settings.may_delete and settings.retention_bytes is not None and oldest_ms < now_ms - DAY:
         problems.append(f"jobs have been ready for over a day, so the topic may exceed retention.bytes; {advice}")
-    age_ms = age_max_ms(queue.context.broker, queue.state.group, topic)
+    age_ms = age_max_ms(queue.context, queue.state.group, topic)
     if age_ms is not None and any(
         jobs.delayed.count and jobs.delayed.highest_value() > now_ms + age_ms
         for jobs in queue.state.partitions.values()
@@ -71,8 +69,9 @@ class Holds:
     def __init__(self, context: QueueContext, store: LogStore, ask: Callable[[list[str]], Awaitable[Starts]]) -> None:
         """`ask` returns the starts of the queues of some topics, from all coordinators that answer."""
         self._context = context
-        self._broker = context.broker
-        self._registry = context.broker.queue_registry
+        self._config = context.config
+        self._logs = context.logs
+        self._registry = context.registry
         self._store = store
         self._ask = ask
         self._limits_due_s = 0.0
@@ -93,7 +92,7 @@ class Holds:
                 if offsets is not None and self._registry.of_group(group).get(topic.name) is entry:
                     self._registry.set_start(group, topic.name, offsets)
         if (now_s := self._context.clock.monotonic()) >= self._limits_due_s:
-            self._limits_due_s = now_s + self._broker.config.retention_check_interval_ms / 1000
+            self._limits_due_s = now_s + self._config.retention_check_interval_ms / 1000
             async for topic in in_turns(topics):
                 if any(entry.is_limited for entry in entries[topic.name].values()):
                     self._registry.set_limits(topic, await self._limits_of(topic))
@@ -101,7 +100,7 @@ class Holds:
     def _deletable(self, name: str) -> TopicMetadata | None:
         """The topic, if this broker may delete any of its records."""
         try:
-            topic = self._broker.topics.get(name)
+            topic = self._logs.topics.get(name)
         except UnknownTopic:
             return None
         deletes = topic.settings.has_retention or topic.settings.is_compacted
@@ -109,13 +108,13 @@ class Holds:
 
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
         """For each partition, the first offset that is young enough for a limited hold."""
-        age_ms, limits = _limited_age_ms(topic, self._broker.config), {}
+        age_ms, limits = _limited_age_ms(topic, self._config), {}
         if age_ms is None:
             return {}
         oldest_ms = max(0, self._context.clock.now_ms() - age_ms)
         async for partition in in_turns(filter(self._store.leads, topic.partitions())):
             with suppress(LogMQError):
                 end = self._store.bounds(partition).high_watermark
-                offset, _ = await self._broker.find_timestamp(partition, oldest_ms)
+                offset, _ = await self._logs.find_timestamp(partition, oldest_ms)
                 limits[partition.index] = end if offset < 0 else offset
         return limits

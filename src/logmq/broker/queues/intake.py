@@ -53,7 +53,7 @@ _IDS_AT_ONCE = 20_000
 
 
 class Intake:
-    """Belongs to the event loop's thread."""
+    """Follows a queue's topic, and enters its new messages as jobs. Not thread-safe."""
 
     def __init__(self, queue: Queue, damage: Damage) -> None:
         self.lock = asyncio.Lock()
@@ -66,7 +66,7 @@ class Intake:
         self._queue = queue
         self._damage = damage
         self._state = queue.state
-        self._broker = queue.context.broker
+        self._logs = queue.context.logs
         self._clock = queue.context.clock
         self._arrived_ms: dict[int, int] = {}
         """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
@@ -117,9 +117,9 @@ class Intake:
         """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
         partitions = self._queue.topic().partitions()
         try:
-            await self._broker.refresh_bounds(partitions)
+            await self._logs.refresh_bounds(partitions)
         except PartitionUnreadable:  # it has spoiled the request for the others
-            await asyncio.gather(*[self._broker.refresh_bounds([one]) for one in partitions], return_exceptions=True)
+            await asyncio.gather(*[self._logs.refresh_bounds([one]) for one in partitions], return_exceptions=True)
             raise
         return self._queue.topic()
 
@@ -128,7 +128,7 @@ class Intake:
     async def fill(self, partitions: Collection[int] | None, count: int) -> None:
         """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
         queue = self._queue
-        if not self._broker.alone and not queue.ready_count(partitions):
+        if not self._logs.alone and not queue.ready_count(partitions):
             with suppress(PartitionUnreadable):  # reading it raises this again, after the others have been read
                 await self.refresh()
         indexes = range(queue.topic().partition_count) if partitions is None else partitions
@@ -240,7 +240,7 @@ class Intake:
             async with asyncio.timeout(None) as timeout:
                 self._watch = timeout, indexes, uncommitted
                 if cursors:
-                    await self._broker.records.wait_any(cursors, None, uncommitted=uncommitted)
+                    await self._logs.records.wait_any(cursors, None, uncommitted=uncommitted)
                 else:
                     await asyncio.get_running_loop().create_future()
         except TimeoutError:
@@ -408,7 +408,7 @@ class Intake:
         if failed:
             queue.counters.dead += len(failed)
             self.report_malformed(index, min(failed), failed[min(failed)].reason)
-            queue.on_failed()
+            queue.announce_failures()
 
     def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
         """One dead job stands for the whole batch, since a few bytes can claim to be billions of messages."""

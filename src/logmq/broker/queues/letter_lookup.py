@@ -43,12 +43,12 @@ class LetterLookup:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._state = queue.state
-        self._broker = queue.context.broker
+        self._logs = queue.context.logs
 
     async def topic_of(self, destination: Destination) -> TopicMetadata | None:
         """The topic that has the destination's name now, if it has that partition."""
         try:
-            topic = await self._broker.topics.find(destination.topic)
+            topic = await self._logs.topics.find(destination.topic)
         except UnknownTopic:
             return None
         return topic if destination.partition < topic.partition_count else None
@@ -84,8 +84,8 @@ class LetterLookup:
         """The jobs whose letters are not in a part of the topic that recovery has found intact."""
         topic, partition = await self.topic_of(destination), TopicPartition(destination.topic, destination.partition)
         is_same = topic is not None and topic.id == destination.topic_id
-        end = self._broker.records.bounds(partition).high_watermark if is_same else 0
-        damaged = [range(*offsets) for one, *offsets in self._broker.store.recovery.unreadable if one == partition]
+        end = self._logs.records.bounds(partition).high_watermark if is_same else 0
+        damaged = [range(*offsets) for one, *offsets in self._logs.store.recovery.unreadable if one == partition]
         if not damaged and letters.highest_value() < end:
             return []
         return [offset for offset, at, _ in letters.entries() if at >= end or any(at in one for one in damaged)]

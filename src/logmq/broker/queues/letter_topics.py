@@ -11,11 +11,13 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
-from typing import TYPE_CHECKING
 
 from logmq.broker.consuming.reading import find_records
+from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.holds import age_max_ms
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, header
+from logmq.broker.topic_logs import TopicLogs
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
 from logmq.limits import GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
@@ -23,9 +25,6 @@ from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.records import batches
 from logmq.records.records import encode_headers
-
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
 
 _log = logger(__name__)
 
@@ -53,9 +52,9 @@ def _with_hash(stem: str, identity: str) -> str:
     return f"{_legal(stem)[:_STEM_SIZE_MAX]}-{sha256(identity.encode()).hexdigest()[:8]}"
 
 
-def settings_for(broker: BrokerCore, group: str, source: TopicMetadata) -> dict[str, str]:
+def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> dict[str, str]:
     """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
-    age_ms = age_max_ms(broker, group, source)
+    age_ms = age_max_ms(context, group, source)
     return {
         "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)),
         "cleanup.policy": "delete",
@@ -64,15 +63,15 @@ def settings_for(broker: BrokerCore, group: str, source: TopicMetadata) -> dict[
     }
 
 
-async def is_name_taken(broker: BrokerCore, group: str, topic: str) -> bool:
+async def is_name_taken(context: QueueContext, group: str, topic: str) -> bool:
     """Whether the usual name of a queue's dead-letter topic belongs to another queue. Raises: Unavailable."""
     if not (namesakes := set(_namesakes(group, topic))):
         return False
     with suppress(UnknownTopic):
-        letters = await broker.topics.find(str(dead_letter_topic(group, topic, AUTOMATIC)))
-        if (owner := await _owner_of(broker, letters)) is not None:
+        letters = await context.logs.topics.find(str(dead_letter_topic(group, topic, AUTOMATIC)))
+        if (owner := await _owner_of(context.logs, letters)) is not None:
             return owner in namesakes
-    entries = [broker.queue_registry.of_group(other_group).get(other_topic) for other_group, other_topic in namesakes]
+    entries = [context.registry.of_group(other_group).get(other_topic) for other_group, other_topic in namesakes]
     return any(entry is not None and not entry.has_unique_name for entry in entries)
 
 
@@ -84,33 +83,35 @@ def _namesakes(group: str, topic: str) -> Iterator[tuple[str, str]]:
             yield joined[dot.end() :], joined[: dot.start()]
 
 
-async def _owner_of(broker: BrokerCore, letters: TopicMetadata) -> tuple[str, str] | None:
+async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] | None:
     """The group and the topic that the first letter names; None if there is none that can be read."""
     partition = letters.partitions()[0]
-    await broker.refresh_bounds([partition])
+    await logs.refresh_bounds([partition])
     with suppress(Damaged, UnreadableBatch):
-        page = await find_records(broker, partition, broker.records.bounds(partition).log_start_offset, 1, KIB)
+        page = await find_records(logs, partition, logs.records.bounds(partition).log_start_offset, 1, KIB)
         facts = dict(page.records[0].headers if page.records else ())
         if (group := facts.get(HEADER_PREFIX + "group")) and (topic := facts.get(HEADER_PREFIX + "topic")):
             return group.decode(errors="replace"), topic.decode(errors="replace")
     return None
 
 
-async def automatic_topics_of(broker: BrokerCore, topic: str) -> list[str]:
+async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     """The automatic topics that have letters of this topic and nothing else, also of queues that were deleted.
 
     Raises: Unavailable.
     """
     stems = f"dlq.{topic}."[:_STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:_STEM_SIZE_MAX]
     found = []
-    for name in [name for name in broker.topics.names() if name.startswith(stems)]:
+    for name in [name for name in context.logs.topics.names() if name.startswith(stems)]:
         with suppress(UnknownTopic):
-            letters = broker.topics.get(name)
-            group, source = await _owner_of(broker, letters) or ("", "")
+            letters = context.logs.topics.get(name)
+            group, source = await _owner_of(context.logs, letters) or ("", "")
             names = [dead_letter_topic(group, topic, AUTOMATIC, is_unique=is_unique) for is_unique in (False, True)]
             if source != topic or name not in names:
                 continue
-            if not _is_named_by_a_group(broker, name) and await _has_only_letters_of(broker, letters, topic):
+            if not _is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(
+                context.logs, letters, topic
+            ):
                 found.append(name)
             else:
                 _log.warning(
@@ -119,19 +120,18 @@ async def automatic_topics_of(broker: BrokerCore, topic: str) -> list[str]:
     return found
 
 
-def _is_named_by_a_group(broker: BrokerCore, name: str) -> bool:
-    settings = broker.groups.settings
+def _is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
     return any(settings.own(group).get(DEAD_LETTER_TOPIC) == name for group in settings.names())
 
 
-async def _has_only_letters_of(broker: BrokerCore, letters: TopicMetadata, topic: str) -> bool:
+async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
     """The broker does not compress letters, so counting a header is enough, and much faster than decoding them."""
     mark = encode_headers([header("topic", topic)])[1:]  # without the number of headers
-    await broker.refresh_bounds(letters.partitions())
+    await logs.refresh_bounds(letters.partitions())
     for partition in letters.partitions():
-        offset = broker.records.bounds(partition).log_start_offset
+        offset = logs.records.bounds(partition).log_start_offset
         try:
-            while (chunk := await broker.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
+            while (chunk := await logs.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
                 for position, batch in batches.headers(chunk.data):
                     if chunk.data.count(mark, position, position + batch.size) < batch.record_count:
                         return False

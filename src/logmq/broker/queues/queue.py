@@ -11,14 +11,13 @@ import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.key_order import KeyOrder
-from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.state import (
     Ending,
     Failed,
@@ -33,8 +32,6 @@ from logmq.broker.queues.state import (
     Scanned,
 )
 from logmq.broker.queues.state_log import StateLog
-from logmq.clock import Clock
-from logmq.config.groups import QueueSettings
 from logmq.errors import (
     InvalidJobRequest,
     JobFinished,
@@ -56,9 +53,6 @@ from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import JOB_BUCKETS_S, Ack, JobId, JobState, Outcome, QueueCounters, TakeRequest
-
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
 
 _log = logger(__name__)
 
@@ -106,17 +100,8 @@ def _free_in_turns(parts: list[Any]) -> None:
         asyncio.get_running_loop().call_soon(_free_in_turns, parts)
 
 
-class QueueContext(Struct, frozen=True):
-    """What the queues of a broker share."""
-
-    broker: BrokerCore
-    clock: Clock
-    reader: JobReader
-    settings_of: Callable[[str], QueueSettings]
-
-
 class Queue:
-    """Belongs to the event loop's thread."""
+    """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
     def __init__(self, state: QueueState, log: StateLog, context: QueueContext) -> None:
         """Locks that were loaded start again, except those of Kafka clients, whose sessions have ended."""
@@ -137,8 +122,7 @@ class Queue:
         """When it last handed out jobs, by its coordinator's count."""
         self.payers: dict[JobId, str] = {}
         """For failed jobs, the users whose quotas pay for their dead letters."""
-        self.on_failed: Callable[[], None] = lambda: None
-        """Called when there are new jobs for the dead-letter topic."""
+        self._failure_listeners: list[Callable[[], None]] = []
         self.awaits_topic = False
         """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
@@ -178,7 +162,7 @@ class Queue:
         """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
         if self.closed is not None:
             raise self.closed.with_traceback(None)
-        topic = self.context.broker.topics.get(self.state.topic)
+        topic = self.context.logs.topics.get(self.state.topic)
         if topic.id != self.state.topic_id:
             raise UnknownTopic(topic.name)
         return topic
@@ -578,7 +562,16 @@ class Queue:
         failures = {offset: Failure(lock.attempts[offset], reason, now_ms) for offset in offsets}
         self.log.change(Failed(self.state.number, lock.partition, failures))
         self._unblock(lock.partition, offsets)
-        self.on_failed()
+        self.announce_failures()
+
+    def announce_failures(self) -> None:
+        """Tell the listeners that there are new jobs for the dead-letter topic."""
+        for listener in self._failure_listeners:
+            listener()
+
+    def on_failed(self, listener: Callable[[], None]) -> None:
+        """Call `listener` whenever there are new jobs for the dead-letter topic."""
+        self._failure_listeners.append(listener)
 
     def _count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
         duration_s = max(0, ended_ms - lock.started_ms) / 1000

@@ -5,22 +5,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
+from logmq.broker.queues.context import QueueContext, QueueServices
 from logmq.broker.queues.coordinator import QueueCoordinator
 from logmq.broker.queues.holds import Holds, Starts
 from logmq.broker.queues.letter_topics import automatic_topics_of
-from logmq.broker.queues.queue import RANDOM, TOKEN_MIN, QueueContext, shortened, unknown_attempt
+from logmq.broker.queues.queue import RANDOM, TOKEN_MIN, shortened, unknown_attempt
 from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state_log import StateLog
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
-from logmq.clock import Clock
 from logmq.config.groups import QueueSettings, queue_settings
 from logmq.errors import (
     InternalTopic,
@@ -59,9 +58,6 @@ from logmq.wire.jobs import (
     check_take,
 )
 
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
-
 _TIDY_INTERVAL_S = 1.0
 _WAIT_SLICE_MS = 10_000
 """A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
@@ -70,30 +66,31 @@ _REPORTS_PER_TURN = 10
 
 
 class Queues:
-    """Belongs to the event loop's thread. Callers check the client's rights, see `protocols/jobs.py`.
+    """The queues of all brokers. Not thread-safe. Callers check the client's rights, see `protocols/jobs.py`.
 
     The methods that take a group also raise InvalidGroupName, NotCoordinator, CoordinatorLoading and Unavailable.
     """
 
-    def __init__(self, broker: BrokerCore, store: LogStore, clock: Clock) -> None:
+    def __init__(self, services: QueueServices, store: LogStore) -> None:
         """`store` must be this broker's own."""
-        router = broker.cluster.router
+        logs = services.logs
+        router = logs.cluster.router
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
-            store, broker.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
+            store, logs.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
         )
-        self._broker = broker
+        self._logs = logs
         self._store = store
-        self._registry = broker.queue_registry
-        self._context = QueueContext(broker, clock, JobReader(broker), self.settings_of)
+        self._registry = services.registry
+        self._context = QueueContext(**asdict(services), reader=JobReader(logs), settings_of=self.settings_of)
         self._holds = Holds(self._context, store, self._all_start_offsets)
         self._settings: dict[str, QueueSettings] = {}
         self._settings_version = -1
         self._returning: set[asyncio.Task[None]] = set()
         self._tidying: asyncio.Task[None] | None = None
-        self._registry.on_change = self._watch
+        self._registry.on_change(self._watch)
         if router is None:
-            broker.groups.settings.on_altered = self._copy_settings
+            services.group_settings.on_altered(self._copy_settings)
 
     async def start(self) -> None:
         """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
@@ -121,10 +118,10 @@ class Queues:
         log = StateLog(self._store, partition)
         await log.load()
         # After the log is read: then every topic and queue in it is known, whichever broker created it.
-        await self._broker.topics.refresh()
-        await self._broker.groups.settings.reload()
+        await self._logs.topics.refresh()
+        await self._context.group_settings.reload()
         await self._registry.reload()
-        self.coordinators.partition_count = self._broker.topics.get(QUEUES_TOPIC).partition_count
+        self.coordinators.partition_count = self._logs.topics.get(QUEUES_TOPIC).partition_count
         groups = [group for group in self._registry if self.coordinators.partition_of(group) == partition]
         coordinator = QueueCoordinator(log, self._context)
         try:
@@ -142,13 +139,13 @@ class Queues:
 
     def settings_of(self, group: str) -> QueueSettings:
         """The settings in force for a group. The result is the same object for as long as nothing has changed."""
-        own = self._broker.groups.settings
+        own = self._context.group_settings
         if (version := own.version + self._registry.version) != self._settings_version:
             self._settings_version, self._settings = version, {}
         settings = self._settings.get(group)
         if settings is None:
             settings = queue_settings(
-                own.own(group), self._broker.config, kafka_only=self._registry.is_kafka_only(group)
+                own.own(group), self._context.config, kafka_only=self._registry.is_kafka_only(group)
             )
             if self._registry.of_group(group):
                 self._settings[group] = settings
@@ -157,8 +154,8 @@ class Queues:
     async def _check_exists(self, group: str) -> None:
         """Raises: UnknownGroup."""
         if not self._registry.of_group(check_group_name(group)):
-            if not self._broker.alone:  # another broker may have created it a moment ago
-                await self._broker.topics.refresh()
+            if not self._logs.alone:  # another broker may have created it a moment ago
+                await self._logs.topics.refresh()
                 await self._registry.reload()
             if not self._registry.of_group(group):
                 raise UnknownGroup(group)
@@ -172,7 +169,7 @@ class Queues:
                 check_group_name(group)
                 if topic in INTERNAL_TOPICS:
                     raise InternalTopic(topic)
-                await self._broker.topics.find(topic)
+                await self._logs.topics.find(topic)
         await self.coordinators.open()
 
     # -- workers -----------------------------------------------------------------------------------------------------
@@ -199,7 +196,7 @@ class Queues:
 
         Does nothing for a group that starts elsewhere, or if no data was ever lost. Raises: as `seek`.
         """
-        epochs = self._broker.epochs
+        epochs = self._logs.epochs
         if epochs.loss.epoch and self.settings_of(group).start == "latest":
             ends = {index: epochs.end_of(epochs.loss.epoch - 1, topic, index) for index in range(topic.partition_count)}
             if offsets := {index: end.offset for index, end in ends.items() if end is not None}:
@@ -333,7 +330,7 @@ class Queues:
         reports = []
         async for one in in_turns(self._here()):
             with suppress(LogMQError):  # it was deleted or handed over a moment ago
-                if self._broker.alone and not one.queue.awaits_topic:
+                if self._logs.alone and not one.queue.awaits_topic:
                     await one.intake.read_latest()
                 one.queue.advance()
                 reports.append(admin.report(one))
@@ -429,8 +426,8 @@ class Queues:
         """
         await self._check_exists(group)
         await self._delete(group, topic)
-        if not self._broker.alone:
-            await self._broker.topics.refresh()
+        if not self._logs.alone:
+            await self._logs.topics.refresh()
             await self._registry.reload()
 
     @routed("queues.delete", once=True)
@@ -439,7 +436,7 @@ class Queues:
 
     async def letter_topics_of(self, topic: str) -> list[str]:
         """The dead-letter topics that are deleted together with a topic. Raises: Unavailable."""
-        return await automatic_topics_of(self._broker, topic)
+        return await automatic_topics_of(self._context, topic)
 
     # -- in the background -------------------------------------------------------------------------------------------
 

@@ -11,13 +11,14 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from logmq.broker.queues.split import Split, body_of
 from logmq.broker.queues.state import Anchor, Range
 from logmq.broker.reporting.counts import GapCache
+from logmq.broker.topic_logs import TopicLogs
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
@@ -30,9 +31,6 @@ from logmq.storage.conversion import NO_TIME
 from logmq.storage.engine import Chunk
 from logmq.turns import Turns
 from logmq.wire.jobs import records_of
-
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
 
 _LARGE_COUNT = 200
 _INLINE_COUNT_MAX = 10_000
@@ -265,13 +263,13 @@ _Source = tuple[int, int]
 class JobReader:
     """Reads for all queues of a broker. Belongs to the event loop's thread."""
 
-    def __init__(self, broker: BrokerCore) -> None:
+    def __init__(self, logs: TopicLogs) -> None:
         self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
         """Queues without workers pass through it before they read, so that thousands do not read in the same turn."""
         self.gaps = GapCache()
         """For counting the messages of backlogs."""
-        self._broker = broker
-        self._records = broker.records
+        self._logs = logs
+        self._records = logs.records
         self._positions = Positions()
         self._windows: dict[_Source, list[Window]] = {}
         """For each partition, the windows in the order of their offsets."""
@@ -293,8 +291,8 @@ class JobReader:
         """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
         selection, position, source = Selection(size_max, needs_one), 0, (topic.id, index)
         partition, turns = TopicPartition(topic.name, index), Turns(_READS_PER_TURN)
-        if not self._broker.alone:
-            await self._broker.refresh_bounds([partition])
+        if not self._logs.alone:
+            await self._logs.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
         while position < len(offsets) and not selection.is_full:
             offset = offsets[position]

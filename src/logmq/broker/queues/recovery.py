@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from logmq.broker.queues.queue import QueueContext
-from logmq.broker.queues.registry import Registration
+from logmq.broker.queue_registry import Registration
+from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.state import Anchor, QueueState, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
 from logmq.errors import LogMQError, UnknownTopic
@@ -40,7 +40,7 @@ async def restore_settings(
             _log.warning("a queue was not registered; check its group's settings", extra={"group": state.group})
         elif state.settings is not None and state.settings.version > known.get(state.group, 0):
             known[state.group], newer[state.group] = state.settings.version, state.settings
-    settings = context.broker.groups.settings
+    settings = context.group_settings
     restored = {group for group, copy in newer.items() if copy.values != settings.own(group)}
     for group in sorted(restored):
         await settings.restore(group, newer[group].values)
@@ -59,15 +59,15 @@ class Recovery:
         self._state = state
         self._log = log
         self._context = context
-        self._broker = context.broker
+        self._logs = context.logs
 
     async def run(self, registration: Registration | None, version: int) -> None:
         """Make the state fit. It gets this `version` if a cursor has to move back."""
         state = self._state
         # Meta has known the topic if it has the queue. Then a topic that is gone was deleted.
-        is_known = not self._broker.alone or (registration is not None and registration.topic_id == state.topic_id)
+        is_known = not self._logs.alone or (registration is not None and registration.topic_id == state.topic_id)
         try:
-            topic = self._broker.topics.get(state.topic)
+            topic = self._logs.topics.get(state.topic)
         except UnknownTopic:
             if not is_known:
                 self.awaits_topic = True
@@ -79,7 +79,7 @@ class Recovery:
         if has_new_id and (is_known or not may_have_had_id(topic, state.topic_id)):
             return
         with suppress(LogMQError):  # a partition of a cluster may have no leader
-            await self._broker.refresh_bounds(topic.partitions())
+            await self._logs.refresh_bounds(topic.partitions())
             for index in list(state.partitions):
                 await self._check_partition(topic, index, version, has_new_id=has_new_id)
         if has_new_id:
@@ -91,10 +91,10 @@ class Recovery:
         """Move the cursor back to before the first message that may not be the one that the queue has read there."""
         jobs = self._state.partitions[index]
         is_missing = index >= topic.partition_count
-        bounds = Bounds(0, 0, 0, 0) if is_missing else self._broker.records.bounds(TopicPartition(topic.name, index))
+        bounds = Bounds(0, 0, 0, 0) if is_missing else self._logs.records.bounds(TopicPartition(topic.name, index))
         start, end = bounds.log_start_offset, bounds.high_watermark
         # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
-        anchors = [one for one in jobs.anchors if start <= one.offset < end and self._broker.alone]
+        anchors = [one for one in jobs.anchors if start <= one.offset < end and self._logs.alone]
         matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]

@@ -44,7 +44,7 @@ class Handout:
 
 
 class ServedQueue:
-    """Belongs to the event loop's thread."""
+    """A queue together with its intake and its dead letters. Not thread-safe."""
 
     def __init__(self, queue: Queue) -> None:
         self.queue = queue

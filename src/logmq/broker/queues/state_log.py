@@ -56,7 +56,7 @@ _SNAPSHOT_FACTOR = 6
 
 
 class StateLog:
-    """Belongs to the event loop's thread."""
+    """Stores the changes of the queues of one partition, and loads them again. Not thread-safe."""
 
     def __init__(self, store: LogStore, partition: TopicPartition) -> None:
         """`store` must be this broker's own."""

@@ -14,8 +14,8 @@ from bisect import bisect_left
 from collections.abc import Hashable, Iterable
 from typing import NamedTuple
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.reporting.snapshots import Snapshot
+from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError
 from logmq.limits import COUNT_GAPS_MAX, COUNT_SIZE_MAX, COUNT_TIME_MAX_S, READ_SIZE
 from logmq.model import TopicPartition
@@ -123,8 +123,8 @@ class GapCache:
 class RecordCounter:
     """Counts records for one request, and spends at most `COUNT_TIME_MAX_S` on reading."""
 
-    def __init__(self, broker: BrokerCore, cache: GapCache) -> None:
-        self._broker = broker
+    def __init__(self, logs: TopicLogs, cache: GapCache) -> None:
+        self._logs = logs
         self._cache = cache
         self._left_s = COUNT_TIME_MAX_S
 
@@ -137,7 +137,7 @@ class RecordCounter:
         if not length or not (may_have_gaps or "cleanup.policy" in topic.overrides):
             return RecordCount(length)
         if statistics.size_bytes * length <= COUNT_SIZE_MAX * (bounds.high_watermark - bounds.log_start_offset):
-            leader = self._broker.cluster.membership.leader(snapshot.partition)
+            leader = self._logs.cluster.membership.leader(snapshot.partition)
             gaps = self._cache.get(snapshot, leader, end - length)
             if await self._read(snapshot.partition, gaps, end):
                 return gaps.count(end - length, end)
@@ -149,7 +149,7 @@ class RecordCounter:
         while (offset := gaps.next_offset) < end and self._left_s > 0:
             began_s = loop.time()
             try:
-                chunk = await self._broker.records.read(partition, offset, READ_SIZE)
+                chunk = await self._logs.records.read(partition, offset, READ_SIZE)
                 if chunk.next_offset <= offset:
                     return False
                 if gaps.next_offset == offset:  # else another request was faster

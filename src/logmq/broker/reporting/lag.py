@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.reports import SHARE, GroupReport, Offsets
 from logmq.broker.reporting.counts import RecordCount, RecordCounter, total
 from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, Snapshots
+from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import InvalidTopicName, UnknownTopic
 from logmq.model import Format, TopicPartition
 from logmq.turns import Turns
@@ -35,20 +35,20 @@ def topics_read(group: GroupReport) -> set[str]:
 
 
 async def partitions_of(
-    broker: BrokerCore, topics: Collection[str], committed: Iterable[TopicPartition]
+    logs: TopicLogs, topics: Collection[str], committed: Iterable[TopicPartition]
 ) -> Mapping[str, list[TopicPartition]]:
     """The partitions of those topics that exist. Raises: Unavailable.
 
     They include the `committed` ones among them even if another broker has only just created these.
     """
-    if not broker.alone:
-        counts = {topic.name: topic.partition_count for topic in broker.topics}
+    if not logs.alone:
+        counts = {topic.name: topic.partition_count for topic in logs.topics}
         if any(partition.index >= counts.get(partition.topic, 0) for partition in committed):
-            await broker.topics.refresh()
+            await logs.topics.refresh()
     found = {}
     for name in topics:
         with suppress(InvalidTopicName, UnknownTopic):
-            found[name] = broker.topics.get(name).partitions()
+            found[name] = logs.topics.get(name).partitions()
     return found
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from logmq.broker.broker import BrokerCore
+from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import InvalidTopicName, NotLeader, PartitionUnreadable, UnknownPartition, UnknownTopic
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 from logmq.storage.statistics import LogStatistics
@@ -39,15 +39,15 @@ class Snapshot(NamedTuple):
 Snapshots = Mapping[TopicPartition, Snapshot]
 
 
-async def take_snapshots(broker: BrokerCore, partitions: Collection[TopicPartition]) -> Snapshots:
+async def take_snapshots(logs: TopicLogs, partitions: Collection[TopicPartition]) -> Snapshots:
     """Snapshots of those of the partitions that exist. Raises: NotLeader, Unavailable."""
     found: dict[TopicPartition, Snapshot] = {}
     for _ in range(_ATTEMPTS_MAX):
-        await broker.refresh_bounds(partitions)
+        await logs.refresh_bounds(partitions)
         moved = []
         async for partition in in_turns(partitions, TURN_PARTITION_COUNT):
             try:
-                topic, records = broker.topics.check_partition(partition), broker.records
+                topic, records = logs.topics.check_partition(partition), logs.records
                 found[partition] = Snapshot(partition, topic, records.bounds(partition), records.statistics(partition))
             except (InvalidTopicName, UnknownTopic, UnknownPartition):
                 continue  # it was just dropped, or a member of a group made it up
@@ -61,10 +61,10 @@ async def take_snapshots(broker: BrokerCore, partitions: Collection[TopicPartiti
     raise NotLeader(str(min(partitions)))
 
 
-async def topic_snapshots(broker: BrokerCore, topic: TopicMetadata) -> list[Snapshot]:
+async def topic_snapshots(logs: TopicLogs, topic: TopicMetadata) -> list[Snapshot]:
     """Snapshots of all partitions of a topic, in order. Raises: UnknownTopic, NotLeader, Unavailable."""
     partitions = topic.partitions()
-    found = await take_snapshots(broker, partitions)
+    found = await take_snapshots(logs, partitions)
     if len(found) < len(partitions):
         raise UnknownTopic(topic.name)
     return [found[partition] for partition in partitions]

@@ -59,7 +59,7 @@ async def create(streams: Streams, name: str, request: StreamSpec, check_convers
             raise TooManyStreams
         else:
             creation = await _create(streams, name, request, check_conversion)
-        await streams.broker.refresh_bounds([TopicPartition(name, 0)])
+        await streams.logs.refresh_bounds([TopicPartition(name, 0)])
         return creation
 
 
@@ -75,20 +75,20 @@ async def _create(streams: Streams, name: str, request: StreamSpec, check_conver
         await streams.table.write_with([msgspec.structs.replace(row, log_id=topic.log_ids[0])], records)
     except BaseException:
         if is_new:
-            await streams.broker.drop_topic(name)
+            await streams.drop_topic(name)
         raise
     return Creation(cast(DurableStream, streams.table.get(name)), is_new=True, topic_is_new=is_new)
 
 
 async def _topic_for(streams: Streams, row: Row, check_conversion: CheckConversion) -> tuple[TopicMetadata, bool]:
     """The topic of a new stream, and whether it was created. An existing topic becomes a stream if possible."""
-    broker, name = streams.broker, row.stream
+    logs, name = streams.logs, row.stream
     try:
-        topic = broker.topics.get(name)
+        topic = logs.topics.get(name)
     except UnknownTopic:
-        return await broker.topics.create(name, format=Format.BATCH, partition_count=1), True
+        return await logs.topics.create(name, format=Format.BATCH, partition_count=1), True
     check_conversion(row.ttl_s is not None or row.expires_ms is not None)
-    broker.check_producible(TopicPartition(name, 0))
+    logs.check_producible(TopicPartition(name, 0))
     if topic.format is not Format.BATCH or topic.partition_count != 1 or row.fork is not None:
         raise StreamExists(name, "as a topic that cannot become this stream")
     return topic, False

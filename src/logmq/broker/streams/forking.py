@@ -60,7 +60,7 @@ async def branch_of(streams: Streams, request: ForkSpec, content_type: str | Non
     if content_type is not None and media_type(content_type) != media_type(source.row.content_type):
         raise OtherType("source", source.row.content_type)
     streams.check_not_lost(source, request.offset or 0, request.epoch)
-    bounds = streams.broker.records.bounds(TopicPartition(source.name, 0))
+    bounds = streams.logs.records.bounds(TopicPartition(source.name, 0))
     end = bounds.last_stable_offset if request.offset is None else request.offset - source.row.base
     if end > bounds.last_stable_offset:
         raise ForkBeyondEnd
@@ -76,7 +76,7 @@ async def _rest(streams: Streams, source: DurableStream, offset: int, count: int
     if not count:
         return []
     partition, topic = TopicPartition(source.name, 0), streams.topic(source)
-    chunk = await streams.broker.records.read(partition, offset, 1)
+    chunk = await streams.logs.records.read(partition, offset, 1)
     ends = [header.next_offset for _, header in batches.headers(chunk.data) if header.next_offset > offset]
     records = [one for one in records_in(topic, chunk, offset).records if ends and one.offset < ends[0]]
     size = len(records) if source.is_json else sum(len(record.value or b"") for record in records)
@@ -102,14 +102,14 @@ async def copy(streams: Streams, branch: Branch, topic: TopicMetadata) -> None:
         data = encode([replace(record, offset=number) for number, record in enumerate(records)])
         latest_ms = max(now_ms, *(record.timestamp_ms for record in records))
         append = Append(TopicPartition(topic.name, 0), data, range(1), range(1), len(records), latest_ms)
-        all_stored(await streams.broker.records.append([append]))
+        all_stored(await streams.logs.records.append([append]))
 
 
 async def _records(streams: Streams, branch: Branch) -> AsyncIterator[Sequence[BatchRecord]]:
     partition, topic = TopicPartition(branch.source.name, 0), streams.topic(branch.source)
-    offset = streams.broker.records.bounds(partition).log_start_offset
+    offset = streams.logs.records.bounds(partition).log_start_offset
     while offset < branch.end:
-        chunk = await streams.broker.records.read(partition, offset, READ_SIZE)
+        chunk = await streams.logs.records.read(partition, offset, READ_SIZE)
         records, offset = records_in(topic, chunk, offset, size_max=READ_SIZE)
         if kept := [record for record in records if record.offset < branch.end]:
             yield kept

@@ -31,13 +31,13 @@ class StreamChunk(NamedTuple):
 
 async def read(streams: Streams, stream: DurableStream, offset: int, size_max: int) -> StreamChunk:
     """Read what follows an offset, about `size_max` bytes. Raises: UnknownStream, OffsetGone, Damaged."""
-    topic, partition, records = streams.topic(stream), TopicPartition(stream.name, 0), streams.broker.records
-    await streams.broker.refresh_bounds([partition])
+    topic, partition, records = streams.topic(stream), TopicPartition(stream.name, 0), streams.logs.records
+    await streams.logs.refresh_bounds([partition])
     values: list[bytes | None] = []
     size, at = 0, offset - stream.row.base
     try:
         while at < records.bounds(partition).last_stable_offset and size < size_max:
-            chunk = await read_chunk(streams.broker, partition, at, READ_SIZE)
+            chunk = await read_chunk(streams.logs, partition, at, READ_SIZE)
             streams.topic(stream)  # it may be a new one of the same name
             found, at = records_in(topic, chunk, at, size_max=size_max - size)
             values += [record.value for record in found]
@@ -54,7 +54,7 @@ async def wait_for_more(
 ) -> None:
     """Wait until there is more after an offset, until the stream or any of `ends` does, or for `timeout_s`."""
     position = {TopicPartition(stream.name, 0): offset - stream.row.base}
-    grown = streams.broker.records.wait_any(position, None)
+    grown = streams.logs.records.wait_any(position, None)
     tasks = [asyncio.ensure_future(waiting) for waiting in (grown, stream.ended.wait(), *ends)]
     try:
         await asyncio.wait(tasks, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

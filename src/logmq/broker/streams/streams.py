@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -13,15 +13,13 @@ from logmq.broker.streams.refusals import DeletedStream, OffsetGone, UnknownStre
 from logmq.broker.streams.state import DurableStream, Row
 from logmq.broker.streams.table import TABLE, StreamTable
 from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import LogMQError, NotLeader, UnknownTopic
 from logmq.limits import STREAM_EXPIRY_INTERVAL_S
 from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Node
-
-if TYPE_CHECKING:
-    from logmq.broker.broker import BrokerCore
 
 _log = logger(__name__)
 
@@ -31,21 +29,25 @@ T = TypeVar("T")
 class Streams:
     """Most methods need a stream from `find` or `create`, and work only on the broker that leads the table."""
 
-    def __init__(self, broker: BrokerCore, store: LogStore, clock: Clock) -> None:
+    def __init__(
+        self, logs: TopicLogs, store: LogStore, drop_topic: Callable[[str], Awaitable[None]], clock: Clock
+    ) -> None:
         """`store` must be this broker's own."""
-        self.broker = broker
+        self.logs = logs
+        self.drop_topic = drop_topic
+        """Deletes a topic with all that depends on it."""
         self._store = store
         self._clock = clock
         self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self.coordinators = Coordinators(store, broker.topics, TABLE, self._load, router=broker.cluster.router)
+        self.coordinators = Coordinators(store, logs.topics, TABLE, self._load, router=logs.cluster.router)
 
     async def _load(self, partition: TopicPartition) -> StreamTable:
         """Read the table, and finish what a crash interrupted."""
-        table = StreamTable(self._store, partition, self.broker.records, self._clock)
+        table = StreamTable(self._store, partition, self.logs.records, self._clock)
         await table.load()
         for stream in table:
             if stream.row.deleted and self._topic_or_none(stream) is not None:
-                await self.broker.drop_topic(stream.name)
+                await self.drop_topic(stream.name)
         table.expiring = asyncio.ensure_future(self._expire())
         return table
 
@@ -92,7 +94,7 @@ class Streams:
             raise UnknownStream(name)
         if stream.row.deleted:
             raise DeletedStream(name)
-        await self.broker.refresh_bounds([TopicPartition(name, 0)])
+        await self.logs.refresh_bounds([TopicPartition(name, 0)])
         if touch:
             stream.touched_ms = self.now_ms()
         return stream
@@ -114,7 +116,7 @@ class Streams:
 
     def _topic_or_none(self, stream: DurableStream) -> TopicMetadata | None:
         try:
-            topic = self.broker.topics.get(stream.name)
+            topic = self.logs.topics.get(stream.name)
         except UnknownTopic:
             return None
         return topic if topic.log_ids[0] == stream.row.log_id else None
@@ -129,21 +131,21 @@ class Streams:
     def start(self, stream: DurableStream) -> int:
         """The offset of the first remaining record, as clients count. Raises: UnknownStream: it was dropped."""
         self.topic(stream)
-        return self.broker.records.bounds(TopicPartition(stream.name, 0)).log_start_offset + stream.row.base
+        return self.logs.records.bounds(TopicPartition(stream.name, 0)).log_start_offset + stream.row.base
 
     def end(self, stream: DurableStream) -> int:
         """The offset after its last record, as clients count. Raises: UnknownStream: it was dropped."""
         self.topic(stream)
-        return self.broker.records.bounds(TopicPartition(stream.name, 0)).last_stable_offset + stream.row.base
+        return self.logs.records.bounds(TopicPartition(stream.name, 0)).last_stable_offset + stream.row.base
 
     def epoch_at(self, stream: DurableStream, offset: int) -> int:
         """The epoch in which the stream reached an offset; 0 if it has just been deleted."""
         topic = self._topic_or_none(stream)
-        return 0 if topic is None else self.broker.epochs.epoch_of(offset - stream.row.base, topic, 0)
+        return 0 if topic is None else self.logs.epochs.epoch_of(offset - stream.row.base, topic, 0)
 
     def check_not_lost(self, stream: DurableStream, offset: int, epoch: int) -> None:
         """Check that the stream still has what led to an offset in this epoch, unless that is 0. Raises: OffsetGone."""
-        end = self.broker.epochs.end_of(epoch, self.topic(stream), 0) if epoch else None
+        end = self.logs.epochs.end_of(epoch, self.topic(stream), 0) if epoch else None
         if end is not None and offset - stream.row.base > end.offset:
             raise OffsetGone("the stream has lost data before this offset, as in a restore; read it from -1 again")
 
@@ -167,7 +169,7 @@ class Streams:
     async def _remove(self, stream: DurableStream) -> None:
         # The topic goes first: a crash can only leave a row without a topic, which is removed when found.
         if self._topic_or_none(stream) is not None:
-            await self.broker.drop_topic(stream.name)
+            await self.drop_topic(stream.name)
         if self.table.fork_count(stream):
             await self.table.write([msgspec.structs.replace(stream.row, deleted=True)])
             return

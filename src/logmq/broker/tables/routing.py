@@ -26,10 +26,11 @@ from logmq.limits import PEER_CALL_TIME_MAX_S
 from logmq.storage.engine import Membership, Node
 
 if TYPE_CHECKING:
-    from logmq.broker.cluster import Peering
     from logmq.broker.tables.coordinators import Coordinators
     from logmq.peers.link import Procedure
+    from logmq.peers.peers import PeerClient
     from logmq.peers.routes import Routes
+    from logmq.peers.service import PeerService
 
 
 class Feature(Protocol):
@@ -127,6 +128,13 @@ class _Rpc:
 
 class _Wrapped(msgspec.Struct, array_like=True):
     """The response of a method whose result is no Struct."""
+
+
+class Peering(msgspec.Struct, frozen=True):
+    """Sends requests to other brokers, and answers theirs."""
+
+    peer_client: PeerClient
+    service: PeerService
 
 
 class Router:

@@ -15,7 +15,7 @@ from uuid import uuid4
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import OffsetEntry, StoredOffset, undecided
 from logmq.broker.groups.groups import Groups
-from logmq.broker.tables.routing import served
+from logmq.broker.tables.routing import Router, served
 from logmq.broker.tables.table import write_together
 from logmq.broker.transactions.transaction import ProducerIdentity
 from logmq.broker.transactions.transactions import Transactions
@@ -41,31 +41,22 @@ Offsets = Mapping[str, Mapping[TopicPartition, StoredOffset]]
 """The offsets that groups reach, by their names."""
 
 
-class AtomicWriter:
-    """Carries out atomic writes. It keeps a pool of transactional producers, one for each concurrent write."""
+class RunningWrites:
+    """The atomic writes that this broker is carrying out as transactions. Their coordinators ask about them."""
 
-    def __init__(
-        self,
-        own: LogStore,
-        records: RecordStore,
-        groups: Groups,
-        group_admin: GroupAdmin,
-        transactions: Transactions,
-        node_id: int,
-    ) -> None:
-        """`own` has what this broker leads, `records` the partitions of all brokers; the same for the groups."""
-        self._own = own
-        self._records = records
-        self._groups = groups
-        self._group_admin = group_admin
-        self._transactions = transactions
+    def __init__(self, node_id: int, router: Router | None) -> None:
         self._node_id = node_id
-        self._idle: list[tuple[str, ProducerIdentity]] = []
-        self._running: set[str] = set()
+        self._router = router
+        self.ids: set[str] = set()
+        """Their transactional ids."""
+
+    def new_id(self) -> str:
+        """A transactional id that names this broker."""
+        return f"logmq-broker-{self._node_id}-{uuid4().hex}"
 
     async def is_abandoned(self, id: str) -> bool:
         """Whether this transactional id is of an atomic write that no broker will finish. False if in doubt."""
-        router, match = self._transactions.coordinators.router, _ID.fullmatch(id)
+        router, match = self._router, _ID.fullmatch(id)
         if router is None or match is None:
             return False
         node = next((one for one in router.membership.nodes() if one.node_id == int(match[1])), None)
@@ -76,7 +67,29 @@ class AtomicWriter:
 
     @served("transactions.is_running")
     async def _is_running(self, id: str) -> bool:
-        return id in self._running
+        return id in self.ids
+
+
+class AtomicWriter:
+    """Carries out atomic writes. It keeps a pool of transactional producers, one for each concurrent write."""
+
+    def __init__(
+        self,
+        own: LogStore,
+        records: RecordStore,
+        groups: Groups,
+        group_admin: GroupAdmin,
+        transactions: Transactions,
+        running: RunningWrites,
+    ) -> None:
+        """`own` has what this broker leads, `records` the partitions of all brokers; the same for the groups."""
+        self._own = own
+        self._records = records
+        self._groups = groups
+        self._group_admin = group_admin
+        self._transactions = transactions
+        self._running = running
+        self._idle: list[tuple[str, ProducerIdentity]] = []
 
     async def store(self, appends: Sequence[Append], offsets: Offsets) -> list[Appended]:
         """Store records in several partitions, and the offsets of groups: all of it or nothing.
@@ -96,7 +109,7 @@ class AtomicWriter:
         if self._idle:
             with suppress(ProducerError, InvalidTransactionState):  # its id may have been forgotten since its last use
                 return await self._store_as(*self._idle.pop(), appends, offsets)
-        id = f"logmq-broker-{self._node_id}-{uuid4().hex}"
+        id = self._running.new_id()
         try:
             return await self._store_as(id, await self._transactions.begin(id, _TIMEOUT_MS), appends, offsets)
         except (ProducerError, InvalidTransactionState) as error:
@@ -106,7 +119,7 @@ class AtomicWriter:
         self, id: str, producer: ProducerIdentity, appends: Sequence[Append], offsets: Offsets
     ) -> list[Appended]:
         """Raises: as `store`; ProducerError, InvalidTransactionState: it was not committed and never will be."""
-        self._running.add(id)
+        self._running.ids.add(id)
         try:
             try:
                 stored = await self._in_transaction(id, producer, appends, offsets)
@@ -117,7 +130,7 @@ class AtomicWriter:
             self._idle.append((id, await self._commit(id, producer)))
             return stored
         finally:
-            self._running.discard(id)
+            self._running.ids.discard(id)
 
     async def _commit(self, id: str, producer: ProducerIdentity) -> ProducerIdentity:
         try:

@@ -55,7 +55,10 @@ _UNUSED_INTERVAL_S = 3600.0
 
 
 class TransactionCoordinator:
-    """Belongs to the event loop's thread. All methods also raise DiskFull, Throttled, Unavailable, NotCoordinator."""
+    """The transactional ids of one partition of `__transaction_state`. Not thread-safe.
+
+    All methods also raise DiskFull, Throttled, Unavailable and NotCoordinator.
+    """
 
     def __init__(
         self,

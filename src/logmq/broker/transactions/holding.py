@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from logmq.broker.broker import BrokerCore
+from logmq.broker.transactions.transactions import Transactions
 from logmq.errors import Damaged, NotLeader, OffsetOutOfRange, UnknownPartition, UnknownTopic
 from logmq.model import TopicPartition
 from logmq.records import batches
@@ -35,15 +35,17 @@ class OpenTransaction(Struct, frozen=True):
     """How long after its start the coordinator aborts it; None if no coordinator has it as an open transaction."""
 
 
-async def open_transactions(broker: BrokerCore, partitions: Iterable[TopicPartition]) -> list[OpenTransaction]:
+async def open_transactions(
+    records: RecordStore, transactions: Transactions, partitions: Iterable[TopicPartition]
+) -> list[OpenTransaction]:
     """The open transactions in these partitions, ordered by partition and first offset.
 
     Pass only partitions whose last stable offset is below their high watermark: in a cluster each one costs a request.
     Raises: NotLeader, Unavailable.
     """
-    undecided = {partition: await _undecided(broker.records, partition) for partition in sorted(partitions)}
+    undecided = {partition: await _undecided(records, partition) for partition in sorted(partitions)}
     producer_ids = {producer_id for first_offsets in undecided.values() for producer_id in first_offsets}
-    owners = (await broker.transactions.find(producer_ids, _COORDINATOR_TIMEOUT_S)).rows if producer_ids else {}
+    owners = (await transactions.find(producer_ids, _COORDINATOR_TIMEOUT_S)).rows if producer_ids else {}
     found = []
     for partition, first_offsets in undecided.items():
         for producer_id, offset in sorted(first_offsets.items(), key=lambda item: item[1]):
@@ -51,8 +53,8 @@ async def open_transactions(broker: BrokerCore, partitions: Iterable[TopicPartit
             id = None if owner is None else owner.id
             if owner is not None and owner.is_open:
                 found.append(OpenTransaction(partition, producer_id, offset, id, owner.began_ms, owner.timeout_ms))
-            elif (await _undecided(broker.records, partition)).get(producer_id) == offset:  # else it has just ended
-                began_ms = await _timestamp_at(broker.records, partition, offset)
+            elif (await _undecided(records, partition)).get(producer_id) == offset:  # else it has just ended
+                began_ms = await _timestamp_at(records, partition, offset)
                 found.append(OpenTransaction(partition, producer_id, offset, id, began_ms, None))
     return found
 

@@ -46,7 +46,7 @@ class FoundTransactions(NamedTuple):
 
 
 class Transactions:
-    """Belongs to the event loop's thread."""
+    """The transactional ids of all brokers. Not thread-safe."""
 
     def __init__(
         self,
@@ -56,23 +56,26 @@ class Transactions:
         groups: Groups,
         group_admin: GroupAdmin,
         new_producer_id: Callable[[], Awaitable[int]],
+        is_abandoned: Callable[[str], Awaitable[bool]],
         clock: Clock,
         router: Router | None,
     ) -> None:
-        """`own` has what this broker leads, `records` the partitions of all brokers."""
+        """`own` has what this broker leads, `records` the partitions of all brokers.
+
+        `is_abandoned` tells whether the producer of a transactional id is known to be gone.
+        """
         self._own = own
         self._records = records
         self._topics = topics
         self._groups = groups
         self._group_admin = group_admin
         self._new_producer_id = new_producer_id
+        self._is_abandoned = is_abandoned
         self._clock = clock
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
             own, topics, TRANSACTIONS_TOPIC, self._load, partition_count=count, router=router
         )
-        self.is_abandoned: Callable[[str], Awaitable[bool]] = _never
-        """Whether the producer of a transactional id is known to be gone. Set it before the coordinators start."""
 
     async def _load(self, partition: TopicPartition) -> TransactionCoordinator:
         # A broker without transactional ids does not load these.
@@ -86,7 +89,7 @@ class Transactions:
             table,
             Endings(self._own, self._records, self._topics, self._groups, self._group_admin, self._clock),
             self._new_producer_id,
-            self.is_abandoned,
+            self._is_abandoned,
             self._clock,
             share=self.coordinators.partition_count,
             may_be_outdated=self.coordinators.router is None,  # any file of a single broker may be a restored copy
@@ -196,7 +199,3 @@ def _checked(id: str) -> str:
     if not 0 < len(id) <= TRANSACTIONAL_ID_SIZE_MAX:
         raise RequestError(f"{shown(id)} is not a transactional id: use 1 to {TRANSACTIONAL_ID_SIZE_MAX} characters")
     return id
-
-
-async def _never(_id: str) -> bool:
-    return False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
@@ -17,6 +17,9 @@ from logmq.security.access import Access
 from logmq.security.security import Security
 from logmq.security.session import Session
 from logmq.storage.engine import Node
+
+if TYPE_CHECKING:
+    from logmq.protocols.kafka.shared_state import SharedState
 
 _ANY_ADDRESS = frozenset({"", "0.0.0.0", "::"})
 """Listening addresses that do not tell how the broker can be reached."""
@@ -42,6 +45,7 @@ class KafkaContext:
     cluster_id: str
     security: Security
     session: Session
+    shared: SharedState
     sasl: Sasl = field(default_factory=Sasl)
     repeats: Repeats = field(default_factory=Repeats)
     former_member: FormerMember = field(default_factory=FormerMember)

@@ -17,9 +17,7 @@ import struct
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, cast
-from weakref import WeakKeyDictionary
 
-from logmq.broker.broker import BrokerCore
 from logmq.errors import InvalidJobRequest, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
@@ -147,14 +145,6 @@ class KeptLocks:
 
 def _extension(id: _LockId, kept: _Kept, offsets: list[int]) -> Ack:
     return Ack(id.topic, id.partition, offsets, Outcome.EXTEND, id.token, max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3))
-
-
-_KEPT: WeakKeyDictionary[BrokerCore, KeptLocks] = WeakKeyDictionary()
-
-
-def kept_locks_of(broker: BrokerCore) -> KeptLocks:
-    """Those of a broker; a process may have several brokers."""
-    return _KEPT.get(broker) or _KEPT.setdefault(broker, KeptLocks())
 
 
 def _start_probes(connected: Any, lock_ms: int) -> bool:

@@ -10,19 +10,17 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice
-from weakref import WeakKeyDictionary
 
 from kio.schema.errors import ErrorCode
 from msgspec.structs import replace
 
-from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError
 from logmq.limits import GROUPS_SIZE_MAX, KIB
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.share_messages import ShareRequest
-from logmq.protocols.kafka.topic_ids import TopicsById
+from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.wire.jobs import Ack, Outcome
 
 OPENING_EPOCH = 0
@@ -40,7 +38,7 @@ _PARTITION_SIZE = 100
 class ShareSession:
     """One consumer's session with this broker."""
 
-    def __init__(self, group: str, member: str, context: KafkaContext, topics: TopicsById) -> None:
+    def __init__(self, group: str, member: str, context: KafkaContext) -> None:
         self.group = group
         self.member = member
         self.context = context
@@ -54,11 +52,10 @@ class ShareSession:
         self.size = 0
         self.is_open = True
         """False once it has been closed or replaced."""
-        self._topics = topics
 
     def topic(self, id: bytes) -> TopicMetadata | None:
         """The topic with this id; None if there is none."""
-        return self._topics.find(id, self.context.broker.topics)
+        return find_topic(id, self.context.broker.topics)
 
     def has(self, topics: Mapping[bytes, Mapping[int, object]]) -> bool:
         """Whether all these partitions are in the session."""
@@ -87,17 +84,16 @@ class ShareSession:
 
 
 class ShareSessions:
-    """The sessions of one broker. Belongs to the event loop's thread."""
+    """The sessions of one broker. Not thread-safe."""
 
     def __init__(self) -> None:
         self._sessions: dict[tuple[str, str], ShareSession] = {}
-        self._topics = TopicsById()
         self._size = 0
         self._releasing: set[asyncio.Task[None]] = set()
 
     def open(self, request: ShareRequest, context: KafkaContext) -> ShareSession:
         """Open a session. It replaces an earlier one of the member, whose jobs stay locked. Raises: ApiError."""
-        session = ShareSession(request.group, request.member, context, self._topics)
+        session = ShareSession(request.group, request.member, context)
         if (earlier := self._sessions.get((request.group, request.member))) is not None:
             session.plain_offsets = earlier.plain_offsets
             self._remove(earlier)
@@ -166,11 +162,3 @@ async def _release(session: ShareSession, outcome: Outcome) -> None:
     if broker.queue_registry.of_group(session.group):
         with suppress(LogMQError):  # then the locks expire
             await broker.queues.release_worker(session.group, session.member, outcome, partitions)
-
-
-_SESSIONS: WeakKeyDictionary[BrokerCore, ShareSessions] = WeakKeyDictionary()
-
-
-def sessions_of(broker: BrokerCore) -> ShareSessions:
-    """The sessions of a broker; a process may have several brokers."""
-    return _SESSIONS.get(broker) or _SESSIONS.setdefault(broker, ShareSessions())

@@ -139,9 +139,13 @@ def state_of(log: PartitionLog, end: LogEnd) -> LogCheckpoint:
     # Of a plain log the journal does not say who wrote it, so after a crash older producers would be outdated.
     producers = log.producers.rows() if log.spec.format is Format.BATCH else ()
     return LogCheckpoint(
-        *(log.log_start_offset, end.base_offset, end.offset, end.position, log.last_append_ms),
-        producers,
-        log.producers.transactions,
+        log_start_offset=log.log_start_offset,
+        base_offset=end.base_offset,
+        end_offset=end.offset,
+        end_position=end.position,
+        last_append_ms=log.last_append_ms,
+        producers=producers,
+        transactions=log.producers.transactions,
     )
 
 

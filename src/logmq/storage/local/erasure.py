@@ -64,7 +64,7 @@ class ErasureHost(Protocol):
 
 
 class LocalErasure:
-    """Belongs to the event loop, except for what it gives to the commit thread and a work thread."""
+    """Removes deleted records from the disk. Runs on the event loop, and passes file operations to threads."""
 
     def __init__(
         self,

@@ -60,7 +60,7 @@ class RetentionHost(Protocol):
 
 
 class Retention:
-    """Belongs to the event loop, except for what it gives to the commit thread."""
+    """Deletes expired segments. Runs on the event loop, and passes the deletions to the commit thread."""
 
     def __init__(
         self,

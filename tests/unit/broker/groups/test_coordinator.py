@@ -23,6 +23,7 @@ from logmq.broker.groups.offsets import CommittedOffsets, OffsetEntry, StoredOff
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.groups.subscription import subscribed_topics
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables import table as tables
 from logmq.broker.topics import Topics
 from logmq.config import Config
@@ -47,7 +48,9 @@ async def coordinating(path: Path, bench: Bench) -> AsyncIterator[GroupCoordinat
         table = CommittedOffsets(store, LOG)
         await table.load()
         topics = Topics(cast(Meta, None), store, bench.config, ())
-        yield GroupCoordinator(table, topics, GroupSettings(cast(Meta, None), bench.config), bench.config, bench.clock)
+        registry = QueueRegistry(cast(Meta, None))
+        settings = GroupSettings(cast(Meta, None), bench.config, registry)
+        yield GroupCoordinator(table, topics, settings, registry, pytest.fail, bench.config, bench.clock)
 
 
 def classic(groups: GroupCoordinator) -> ClassicGroups:

@@ -18,6 +18,7 @@ from logmq.broker.groups.classic.member import NO_GENERATION, Caller, JoinProtoc
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
 from logmq.config import Config
@@ -41,6 +42,9 @@ class StillMeta:
     async def topics(self) -> list[TopicMetadata]:
         return self._topics
 
+    async def entries(self, _kind: str) -> dict[str, str]:
+        return {}
+
 
 @asynccontextmanager
 async def two(path: Path) -> AsyncIterator[tuple[Network, list[Groups], list[GroupAdmin]]]:
@@ -61,9 +65,12 @@ async def two(path: Path) -> AsyncIterator[tuple[Network, list[Groups], list[Gro
         all_groups, admins = [], []
         for broker in brokers:
             known = Topics(cast(Meta, StillMeta(topics)), cast(LogStore, broker.store), bench.config, topics)
-            settings_of_groups = GroupSettings(cast(Meta, None), bench.config)
+            registry = QueueRegistry(cast(Meta, StillMeta(topics)))
+            settings_of_groups = GroupSettings(cast(Meta, None), bench.config, registry)
             own = cast(LogStore, broker.store)
-            groups = Groups(own, known, settings_of_groups, bench.config, bench.clock, broker.router)
+            groups = Groups(
+                own, known, settings_of_groups, registry, pytest.fail, bench.config, bench.clock, broker.router
+            )
             await groups.coordinators.open()
             admins.append(GroupAdmin(groups, broker.node))
             broker.router.serve(admins[-1])

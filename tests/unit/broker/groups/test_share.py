@@ -87,3 +87,16 @@ async def test_a_silent_member_is_removed_after_the_session_timeout(rig):
     await asyncio.sleep(6)
     assert [one.member_id for one in (await rig.broker.group_admin.report(GROUP)).readers] == ["m"]
     assert (await beat(rig, "silent", 1)).refusal is GroupRefusal.UNKNOWN_MEMBER
+
+
+@pytest.mark.parametrize(("running_s", "has_outlived"), [(1, True), (3600, False)])
+@on_one_broker
+async def test_only_soon_after_a_start_is_an_unknown_member_taken_for_an_earlier_one(rig, running_s, has_outlived):
+    """Later it is one whose session has expired, and its new queues start where those of any other member would."""
+    await rig.create()
+    await beat(rig, "other")
+    await asyncio.sleep(running_s)
+    assert (await beat(rig, epoch=5)).refusal is GroupRefusal.UNKNOWN_MEMBER
+    await beat(rig)
+    member = rig.broker.groups.of(GROUP).groups_of(ShareGroups).groups[GROUP].members["m"]
+    assert member.has_outlived_broker is has_outlived

@@ -111,7 +111,7 @@ async def test_a_transaction_that_ends_while_it_is_checked_is_not_aborted(
                 await produce(client, following, "b")
             return True
 
-        client.broker.transactions.is_abandoned = commits_meanwhile
+        client.broker.transactions._is_abandoned = commits_meanwhile
         await client.make("orders")
         producer, pay = await begin(client), client.broker.transactions.of("pay")
         await add(client, producer)

@@ -19,8 +19,9 @@ from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import StoredOffset, undecided
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.topics import Topics
-from logmq.broker.transactions.atomic_writes import AtomicWriter, parts_of
+from logmq.broker.transactions.atomic_writes import AtomicWriter, RunningWrites, parts_of
 from logmq.broker.transactions.transactions import Transactions
 from logmq.config import Config
 from logmq.errors import GroupHasMembers, LogMQError, NotCoordinator, SeveralLeaders
@@ -40,21 +41,21 @@ class Member:
         own = cast(LogStore, broker.store)
         # The topics have just been created by somebody else.
         known = Topics(cast(Meta, StillMeta(topics)), own, bench.config, [one for one in topics if one.internal])
-        settings = GroupSettings(cast(Meta, None), bench.config)
+        registry = QueueRegistry(cast(Meta, None))
+        settings = GroupSettings(cast(Meta, None), bench.config, registry)
         self.node = broker.node
-        self.groups = Groups(own, known, settings, bench.config, bench.clock, broker.router)
+        self.groups = Groups(own, known, settings, registry, pytest.fail, bench.config, bench.clock, broker.router)
         self.admin = GroupAdmin(self.groups, broker.node)
 
         async def new_id() -> int:
             return ids()
 
+        running = RunningWrites(broker.node.node_id, broker.router)
         self.transactions = Transactions(
-            own, broker.routed, known, self.groups, self.admin, new_id, bench.clock, broker.router
+            own, broker.routed, known, self.groups, self.admin, new_id, running.is_abandoned, bench.clock, broker.router
         )
-        self.atomic_writer = AtomicWriter(
-            own, broker.routed, self.groups, self.admin, self.transactions, broker.node.node_id
-        )
-        for feature in (self.admin, self.transactions, self.atomic_writer):
+        self.atomic_writer = AtomicWriter(own, broker.routed, self.groups, self.admin, self.transactions, running)
+        for feature in (self.admin, self.transactions, running):
             broker.router.serve(feature)
 
 

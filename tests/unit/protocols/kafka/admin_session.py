@@ -22,6 +22,7 @@ from logmq.protocols.kafka.dispatch import answer
 from logmq.protocols.kafka.encoding import encode as encode_message
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.schemas import request_schema, response_schema
+from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records.records import BatchRecord, encode
 from logmq.security.security import Security
 from logmq.storage.engine import Append, ProducerBatch, specs_of
@@ -123,7 +124,9 @@ async def admin_session(path: Path, config: Config | None = None) -> AsyncIterat
         broker = await BrokerCore.start(meta, store, config, clock)
         security = await Security.open(meta, config, clock)
         session = security.session("kafka", "127.0.0.1")
-        context = KafkaContext(broker, config, clock, "localhost", 8080, broker.cluster_id, security, session)
+        context = KafkaContext(
+            broker, config, clock, "localhost", 8080, broker.cluster_id, security, session, SharedState()
+        )
         yield AdminSession(broker, store, context, clock)
         await broker.transactions.coordinators.close()
     finally:

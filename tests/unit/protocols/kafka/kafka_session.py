@@ -26,6 +26,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.encoding import encode as encode_message
 from logmq.protocols.kafka.intake import Intake
 from logmq.protocols.kafka.schemas import request_schema, response_schema
+from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records.records import BatchRecord, encode
 from logmq.security.security import Security
 from logmq.storage.engine import Append, Appending, AppendResult, specs_of
@@ -62,9 +63,8 @@ class HeldBroker:
     """The number of partitions in each call."""
     waits: int = 0
     """Waits under way."""
+    shared: SharedState = field(default_factory=SharedState)
     _waiting: list[tuple[Sequence[Append], asyncio.Future[list[AppendResult]]]] = field(default_factory=list)
-
-    __hash__ = object.__hash__
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.broker if hasattr(self.broker, name) else self.broker.records, name)
@@ -79,7 +79,7 @@ class HeldBroker:
     @cached_property
     def streams(self) -> Streams:
         """Durable streams whose appends, also those to their table, can be held."""
-        return Streams(cast(BrokerCore, self), cast(Any, _HeldStore(self)), self.broker._clock)
+        return Streams(cast(BrokerCore, self), cast(Any, _HeldStore(self)), self.broker.drop_topic, self.broker._clock)
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False) -> Appending:
         self.appends.append(len(appends))
@@ -166,7 +166,7 @@ class KafkaSession:
         session = security.session("kafka", "127.0.0.1")
         self.connection = KafkaConnection(
             lambda _: KafkaContext(
-                cast(BrokerCore, broker), config, clock, "127.0.0.1", 8080, "c" * 22, security, session
+                cast(BrokerCore, broker), config, clock, "127.0.0.1", 8080, "c" * 22, security, session, broker.shared
             ),
             config,
             loop=asyncio.get_running_loop(),

@@ -60,7 +60,7 @@ class ShareGroups(GroupType[ShareGroup]):
         if (refused := self._check(name, beat)) is not None:  # the group may have changed in the meantime
             return refused
         group = self.groups.setdefault(name, ShareGroup(name))
-        settings = self.coordinator.host.queues.settings_of(name)
+        settings = self.coordinator.queues().settings_of(name)
         deadline_ms = self._now_ms() + settings.session_timeout_ms
         result = group.heartbeat(beat, assignment, deadline_ms)
         group.members[beat.member_id].has_outlived_broker = has_outlived
@@ -70,7 +70,7 @@ class ShareGroups(GroupType[ShareGroup]):
         return replace(result, interval_ms=min(settings.heartbeat_interval_ms, settings.session_timeout_ms // 2))
 
     def _note_returning(self, name: str, beat: ShareHeartbeat) -> None:
-        is_early = self._now_ms() < self.coordinator.host.started_ms + _RETURN_TIME_MS
+        is_early = self._now_ms() < self.coordinator.started_ms + _RETURN_TIME_MS
         if is_early and len(self._returning) < GROUP_MEMBER_COUNT_MAX:
             self._returning.add(hash((name, beat.member_id)))
 
@@ -107,18 +107,18 @@ class ShareGroups(GroupType[ShareGroup]):
         self, name: str, topics: Iterable[str], may_read: Callable[[str], bool], *, since_loss: bool
     ) -> PartitionCounts:
         """Create the missing queues for these topics, and return the partitions of the topics that exist."""
-        host, assignment = self.coordinator.host, {}
+        coordinator, assignment = self.coordinator, {}
         async for topic_name in in_turns(sorted(topics)):
             with suppress(UnknownTopic, InvalidTopicName):
-                topic = self.coordinator.topics.get(topic_name)
+                topic = coordinator.topics.get(topic_name)
                 if topic.internal:
                     continue
-                known = host.queue_registry.of_group(name).get(topic_name)
+                known = coordinator.queue_registry.of_group(name).get(topic_name)
                 if (known is None or known.topic_id != topic.id) and may_read(topic_name):
                     if since_loss and known is None:
                         with suppress(GroupHasMembers):  # another member was quicker
-                            await host.queues.start_at_loss(name, topic)
-                    await host.queues.open(name, topic_name, is_kafka=True)
+                            await coordinator.queues().start_at_loss(name, topic)
+                    await coordinator.queues().open(name, topic_name, is_kafka=True)
                 assignment[topic.id] = topic.partition_count
         return assignment
 

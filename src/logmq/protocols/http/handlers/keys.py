@@ -34,7 +34,9 @@ async def newest_record(request: Request) -> Response:
     if topic.format is Format.PLAIN:
         raise missing if await _may_get_keys(context.broker, topic) else ValuesOnly(topic.name, "keys", "key")
     async with cancel_on_disconnect(context, request.receive):
-        found = await find_newest(context.broker, topic, _bytes_of(key, query), query.partition)
+        found = await find_newest(
+            context.broker, context.broker.key_indexes, topic, _bytes_of(key, query), query.partition
+        )
         if found is None:
             raise missing
         partition, record = found

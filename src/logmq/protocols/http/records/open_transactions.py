@@ -23,7 +23,8 @@ async def visible_transactions(
     context: HttpContext, access: Access, snapshots: Iterable[Snapshot]
 ) -> list[OpenTransactionAnswer]:
     """The open transactions by partition and first offset, without the ids that `access` may not describe."""
-    found = await open_transactions(context.broker, [one.partition for one in snapshots if one.is_held_back])
+    held_back = [one.partition for one in snapshots if one.is_held_back]
+    found = await open_transactions(context.broker.records, context.broker.transactions, held_back)
     now_ms = context.clock.now_ms()
     return [
         OpenTransactionAnswer(

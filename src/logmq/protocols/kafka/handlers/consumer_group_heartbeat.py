@@ -25,7 +25,7 @@ from logmq.protocols.kafka.dispatch import finish, read
 from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.topic_ids import TopicNames, topic_id
+from logmq.protocols.kafka.topic_ids import find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
 
@@ -111,10 +111,9 @@ def _owned(topics: Sequence[requests.OwnedTopic] | None, context: KafkaContext) 
     """The partitions that a member reports as its own, without those of dropped topics; None if it reports nothing."""
     if topics is None:
         return None
-    names = TopicNames(context.broker)
     owned = []
     for topic in topics:
-        name = None if topic.topic_id is None else names.find(topic.topic_id)
+        name = find_name(topic.topic_id, context.broker.topics)
         if name is not None:
             log_id = context.broker.topics.get(name).id
             owned += [Owned(log_id, index) for index in topic.partitions]

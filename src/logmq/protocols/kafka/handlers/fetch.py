@@ -38,7 +38,7 @@ from logmq.protocols.kafka.messages import read_request
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
 from logmq.protocols.kafka.packing import count_of, gathered, string_of
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
-from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames
+from logmq.protocols.kafka.topic_ids import NO_ID, find_name
 from logmq.records import batches
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Aborted, Chunk
@@ -157,11 +157,11 @@ def _session_error(request: requests.Fetch) -> ErrorCode:
 
 async def _requested_partitions(request: requests.Fetch, context: KafkaContext) -> list[Requested | ErrorCode]:
     """All partitions in order, with an error for those whose topic id is unknown."""
-    names, turns = TopicNames(context.broker), Turns(_TURN_PARTITION_COUNT)
+    turns = Turns(_TURN_PARTITION_COUNT)
     requested: list[Requested | ErrorCode] = []
     for topic in request.topics:
         await turns.next()
-        name = names.find(topic.topic_id or NO_ID) if hasattr(topic, "topic_id") else topic.topic
+        name = find_name(topic.topic_id, context.broker.topics) if hasattr(topic, "topic_id") else topic.topic
         if name is None:
             requested += [ErrorCode.unknown_topic_id] * len(topic.partitions)
             continue

@@ -25,7 +25,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.plain import continuation, continuation_after_conversion
-from logmq.protocols.kafka.topic_ids import TopicNames, topic_id
+from logmq.protocols.kafka.topic_ids import name_of, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
 
@@ -60,9 +60,9 @@ async def _store_offsets(
     now_ms = context.clock.now_ms()
     offsets: dict[TopicPartition, StoredOffset] = {}
     codes: list[list[ErrorCode]] = []
-    names, turns = TopicNames(context.broker), Turns()
+    turns = Turns()
     async for topic in turns.over(requested):
-        name = names.of(topic)
+        name = name_of(topic, context.broker.topics)
         if name is None:
             codes.append([ErrorCode.unknown_topic_id] * len(topic.partitions))
         else:
@@ -189,16 +189,16 @@ async def offset_fetch(request: requests.OffsetFetch, context: KafkaContext) -> 
     undecided transaction may change is answered with UNSTABLE_OFFSET_COMMIT, after which clients ask again
     (KIP-447).
     """
-    turns, names, stable = Turns(), TopicNames(context.broker), getattr(request, "require_stable", False)
+    turns, stable = Turns(), getattr(request, "require_stable", False)
     if not hasattr(request, "groups"):
-        return await _fetch_group(request, context, names, turns, stable)
+        return await _fetch_group(request, context, turns, stable)
     by_id = {group.group_id: group for group in request.groups}  # five bytes can ask for thousands of offsets
-    found = [await _fetch_group(group, context, names, turns, stable) async for group in turns.over(by_id.values())]
+    found = [await _fetch_group(group, context, turns, stable) async for group in turns.over(by_id.values())]
     return {"groups": found}
 
 
 async def _fetch_group(
-    requested: requests.OffsetFetchGroup, context: KafkaContext, names: TopicNames, turns: Turns, stable: bool
+    requested: requests.OffsetFetchGroup, context: KafkaContext, turns: Turns, stable: bool
 ) -> Fields:
     name = requested.group_id
     member_id, epoch = getattr(requested, "member_id", None) or "", getattr(requested, "member_epoch", NO_GENERATION)
@@ -222,7 +222,12 @@ async def _fetch_group(
         named: Sequence[requests.OffsetFetchTopic] = requested.topics
         topics = [
             await _fetch_topic(
-                names.of(topic), getattr(topic, "topic_id", None), topic.partition_indexes, group, context, turns
+                name_of(topic, context.broker.topics),
+                getattr(topic, "topic_id", None),
+                topic.partition_indexes,
+                group,
+                context,
+                turns,
             )
             async for topic in turns.over(named)
         ]

@@ -16,7 +16,6 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
 from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
-from logmq.protocols.kafka.kept_locks import kept_locks_of
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 from logmq.wire.jobs import Taken, TakeRequest, check_take
@@ -134,7 +133,7 @@ async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContex
 
 def _keep_locks(request: JobsRequest, response: JobsResponse, context: KafkaContext) -> None:
     if request.keeps_locks:
-        kept = kept_locks_of(context.broker)
+        kept = context.shared.kept_locks
         accepted = [ack for ack, refusal in zip(request.acks, response.refusals, strict=True) if refusal is None]
         kept.acknowledged(request.group, accepted, context)
         kept.taken(request.group, response.taken, context)

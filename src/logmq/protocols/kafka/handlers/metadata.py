@@ -36,7 +36,7 @@ from logmq.protocols.kafka.errors import code_of
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.named_topics import is_unknown
 from logmq.protocols.kafka.packing import count_of, string_of
-from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames, topic_id
+from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 
 if TYPE_CHECKING:
@@ -79,7 +79,6 @@ class _TopicLookup:
     def __init__(self, request: requests.Metadata, context: KafkaContext) -> None:
         self._broker = context.broker
         self._context, self._access = context, context.access
-        self._names = TopicNames(context.broker)
         self._requested = list(
             dict.fromkeys([(one.name, getattr(one, "topic_id", None)) for one in request.topics or ()])
         )
@@ -92,7 +91,6 @@ class _TopicLookup:
         if not self._broker.alone and not all(map(self._is_known, self._requested)):
             with suppress(LogMQError):  # topics that are still unknown are answered as such
                 await self._broker.topics.refresh()
-            self._names = TopicNames(self._broker)
         topics = []
         for number, (name, requested_id) in enumerate(self._requested):
             topics.append(await self._describe(name, requested_id or NO_ID))
@@ -104,12 +102,12 @@ class _TopicLookup:
         """Whether the topic is known here, so that no refresh is needed."""
         name, requested_id = requested
         if name is None:
-            return self._names.find(requested_id or NO_ID) is not None
+            return find_name(requested_id, self._broker.topics) is not None
         return not is_unknown(name, self._broker)
 
     async def _describe(self, name: str | None, requested_id: UUID) -> Described:
         if name is None:
-            name = self._names.find(requested_id)
+            name = find_name(requested_id, self._broker.topics)
             if name is None:
                 return Described(ErrorCode.unknown_topic_id, None, requested_id, False, 0)
             if not self._access.may(Operation.DESCRIBE, ResourceType.TOPIC, name):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial
-from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -24,7 +23,7 @@ from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.named_topics import is_unknown
 from logmq.protocols.kafka.produce_request import PartitionData, ProduceRequest, TooManyItems, TopicData, read_produce
 from logmq.protocols.kafka.produce_response import PartitionResult, Topics, around_stored, finish, pack_stored, parts
-from logmq.protocols.kafka.topic_ids import TopicNames
+from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.protocols.kafka.transactional import Admission, admit, admit_nowait
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Append, Appended, Appending, AppendResult
@@ -47,8 +46,7 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
     except TooManyItems:
         return _append_in_turns(frame, context)
     if frame.version >= _IDS_SINCE:
-        names = TopicNames(context.broker)
-        request = replace(request, topics=[_named(topic, names) for topic in request.topics])
+        request = replace(request, topics=[_named(topic, context) for topic in request.topics])
     for topic in request.topics:
         if _needs_opening(request, topic, context):
             return _admit_and_append(frame, request, context)
@@ -104,8 +102,9 @@ class _SamePartition:
         return finish(frame, self._context, [(self._topic, [outcome])], True, results)
 
 
-def _named(topic: TopicData, names: TopicNames) -> TopicData:
-    return replace(topic, name=names.find(UUID(bytes=topic.topic_id)) or "")
+def _named(topic: TopicData, context: KafkaContext) -> TopicData:
+    found = find_topic(topic.topic_id, context.broker.topics)
+    return replace(topic, name="" if found is None else found.name)
 
 
 def _needs_opening(request: ProduceRequest, data: TopicData, context: KafkaContext) -> bool:
@@ -162,8 +161,7 @@ async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | No
     """Handle a request with many partitions, yielding to other clients now and then. Later requests wait for it."""
     request = await asyncio.to_thread(read_produce, frame)
     if frame.version >= _IDS_SINCE:
-        known = TopicNames(context.broker)
-        request = replace(request, topics=[_named(topic, known) async for topic in in_turns(request.topics)])
+        request = replace(request, topics=[_named(topic, context) async for topic in in_turns(request.topics)])
     admission = await _admit(frame, request, context)
     appends: list[Append] = []
     topics: Topics = []

@@ -45,7 +45,6 @@ from logmq.protocols.kafka.share_sessions import (
     OPENING_EPOCH,
     SESSION_PARTITIONS_MAX,
     ShareSession,
-    sessions_of,
 )
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
@@ -77,7 +76,7 @@ def _session_of(request: ShareRequest, is_fetch: bool, context: KafkaContext) ->
     """Check a request, and open or continue its session. Raises: ApiError, RequestError, NotAuthorized."""
     require_work(context.access, request.group, ())
     _check(request)
-    sessions = sessions_of(context.broker)
+    sessions = context.shared.share_sessions
     if request.epoch != OPENING_EPOCH:
         session = sessions.resume(request)
         if is_fetch:
@@ -133,7 +132,7 @@ class _Exchange:
         if request.has_acks:
             await self._acknowledge()
         if request.epoch == CLOSING_EPOCH:
-            await sessions_of(broker).close(self._session)
+            await self._context.shared.share_sessions.close(self._session)
         elif request.count_max > 0:
             await self._fetch()
         return self._answers

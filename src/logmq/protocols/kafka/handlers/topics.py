@@ -17,7 +17,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.topic_ids import NO_ID, TopicNames, topic_id
+from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns, in_turns
 
@@ -236,7 +236,7 @@ async def _delete_topic(name: str | None, requested_id: UUID, duplicate: bool, c
 
 
 def _name_of(requested_id: UUID, context: KafkaContext) -> str:
-    name = TopicNames(context.broker).find(requested_id)
+    name = find_name(requested_id, context.broker.topics)
     if name is None:
         raise ApiError(ErrorCode.unknown_topic_id, "No topic has this id.")
     return name

@@ -129,8 +129,14 @@ class ContinuousBackup:
         is_late = self._state == "ok" and lag_s > self._config.backup_interval_ms / 1000 + _LATE_S
         objects = self._objects
         return BackupStatistics(
-            *(self._url, "behind" if is_late else self._state, self._error or None, round(lag_s, 3), self._point_ms),
-            *(objects.uploaded_size, objects.request_count, objects.failure_count),
+            url=self._url,
+            state="behind" if is_late else self._state,
+            error=self._error or None,
+            lag_s=round(lag_s, 3),
+            point_ms=self._point_ms,
+            uploaded_bytes=objects.uploaded_size,
+            requests=objects.request_count,
+            failed_requests=objects.failure_count,
         )
 
     # -- in the background -------------------------------------------------------------------------------------------

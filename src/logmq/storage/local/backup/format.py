@@ -137,7 +137,9 @@ class StoredLog(Struct, frozen=True, array_like=True):
         known = state.transactions
         undecided = None if known is None else replace(known, aborted=[], aborted_count=0)
         return cls(
-            *(log_id, format, state._replace(producers=(), transactions=undecided)),
+            log_id,
+            format,
+            state._replace(producers=(), transactions=undecided),
             {segment.base_offset: segment for segment in segments},
             {producer_id: (epoch, batches) for producer_id, epoch, batches in state.producers},
             {} if known is None else {one.marker_offset: one for one in known.aborted[: known.aborted_count]},
@@ -151,8 +153,14 @@ class StoredLog(Struct, frozen=True, array_like=True):
         segments, aborted = difference(before.segments, self.segments), difference(before.aborted, self.aborted)
         is_revised = aborted or segments.keys() - {before.ends.base_offset}
         return StoredLog(
-            *(self.log_id, self.format, self.ends, segments, difference(before.producers, self.producers), aborted),
-            *(self.revision if is_revised else before.revision, before.revision),
+            log_id=self.log_id,
+            format=self.format,
+            ends=self.ends,
+            segments=segments,
+            producers=difference(before.producers, self.producers),
+            aborted=aborted,
+            revision=self.revision if is_revised else before.revision,
+            base_revision=before.revision,
         )
 
     def followed_by(self, change: StoredLog) -> StoredLog:

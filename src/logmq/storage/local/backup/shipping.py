@@ -216,8 +216,14 @@ class Shipper:
         self._add_entries(copy, entries, len(entries))
         copy.next_offset = end.end.offset
         copy.stored = StoredSegment(
-            *(segment.base_offset, end.end, end.since, segment.index.is_first),
-            *(copy.records.runs(), copy.entries.runs(), copy.entries_crc, tuple(copy.damaged.items())),
+            base_offset=segment.base_offset,
+            end=end.end,
+            since=end.since,
+            is_first=segment.index.is_first,
+            records=copy.records.runs(),
+            entries=copy.entries.runs(),
+            entries_crc=copy.entries_crc,
+            damaged=tuple(copy.damaged.items()),
         )
         copy.is_final = segment is not log.segments[-1]
 
@@ -250,8 +256,15 @@ class Shipper:
         self._rows, self._base = snapshot.rows, None
         self._deletions += any(_loses_streams(last.logs.get(partition), log) for partition, log in logs.items())
         change = Point(
-            *(last.generation, last.token, last.number + 1, max(snapshot.time_ms, last.time_ms), snapshot.commit),
-            *(next_stream, self._deletions, logs, rows),
+            generation=last.generation,
+            token=last.token,
+            number=last.number + 1,
+            time_ms=max(snapshot.time_ms, last.time_ms),
+            commit=snapshot.commit,
+            next_stream=next_stream,
+            deletions=self._deletions,
+            logs=logs,
+            rows=rows,
         )
         return last.followed_by(change), change
 

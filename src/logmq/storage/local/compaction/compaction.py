@@ -65,7 +65,7 @@ class CompactionHost(Protocol):
 
 
 class LocalCompaction:
-    """Belongs to the event loop, except for what it gives to the commit thread and a work thread."""
+    """Compacts the logs of compacted topics. Runs on the event loop, and passes file operations to threads."""
 
     def __init__(
         self,

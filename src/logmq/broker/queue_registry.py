@@ -34,13 +34,13 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     letters: dict[str, dict[int, int]] = {}
     """By dead-letter topic and partition, the offset from which letters may have to stand in for jobs."""
     is_limited: bool = False
-    """Whether only readers of its topic have used it, so that it cannot keep messages for ever. See `holds.py`."""
+    """Whether only readers of its topic have used it, so that its holds are limited. See `queues/holds.py`."""
     has_unique_name: bool = False
-    """Whether another queue has the usual name of its dead-letter topic. See `letter_topics.py`."""
+    """Whether another queue has the usual name of its dead-letter topic. See `queues/letter_topics.py`."""
 
 
 class QueueRegistry:
-    """Belongs to the event loop's thread, except for `held_from`."""
+    """The entries of all queues, by group and by topic. Only `held_from` is thread-safe."""
 
     def __init__(self, meta: Meta) -> None:
         self._meta = meta
@@ -55,7 +55,11 @@ class QueueRegistry:
         self._changing = asyncio.Lock()
         self.version = 0
         """Grows with every change."""
-        self.on_change: Callable[[], None] = lambda: None
+        self._listeners: list[Callable[[], None]] = []
+
+    def on_change(self, listener: Callable[[], None]) -> None:
+        """Call `listener` whenever an entry has been added, changed or removed."""
+        self._listeners.append(listener)
 
     def __iter__(self) -> Iterator[str]:
         """The names of the groups that have queues."""
@@ -131,7 +135,8 @@ class QueueRegistry:
                 del index[outer]
         if topic not in self._by_topic:
             self._limits.pop(topic, None)
-        self.on_change()
+        for listener in self._listeners:
+            listener()
 
     # -- retention ---------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,39 @@
+"""All that the queues use of the rest of the broker, and what they share among themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct
+
+from logmq.broker.groups.reports import GroupReport
+from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.queues.reading import JobReader
+from logmq.broker.queues.users import QueueUsers
+from logmq.broker.topic_logs import TopicLogs
+from logmq.clock import Clock
+from logmq.config import Config
+from logmq.config.groups import QueueSettings
+
+
+class QueueServices(Struct, frozen=True):
+    """What the broker provides to its queues."""
+
+    logs: TopicLogs
+    registry: QueueRegistry
+    group_settings: GroupSettings
+    config: Config
+    clock: Clock
+    report_group: Callable[[str], Awaitable[GroupReport]]
+    """Describes a group of any type. Raises: UnknownGroup."""
+    new_producer_id: Callable[[], Awaitable[int]]
+    users: Callable[[], QueueUsers | None]
+    """Returns None until the users have been loaded."""
+
+
+class QueueContext(QueueServices, frozen=True):
+    """The services, and what the queues of one broker share."""
+
+    reader: JobReader
+    settings_of: Callable[[str], QueueSettings]

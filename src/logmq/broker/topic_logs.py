@@ -1,0 +1,142 @@
+"""The topics and their records, on whichever broker they are: what every feature of the broker builds on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from logmq.broker.cluster import ClusterAccess
+from logmq.broker.topics import Topics
+from logmq.errors import InternalTopic, KeyMissing, NotLeader
+from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records import batches
+from logmq.records.records import decode
+from logmq.storage.engine import Inspectable, LogStore, RecordStore
+
+
+class TopicLogs:
+    """Topics, records and leaders. It knows nothing of groups, transactions, queues or streams. Not thread-safe."""
+
+    def __init__(self, store: LogStore, topics: Topics, cluster: ClusterAccess) -> None:
+        """`store` is this broker's own."""
+        self._own_store = store
+        self._routed = cluster.routed
+        self.alone = cluster.routed is None
+        """Whether this is a single broker rather than a member of a cluster."""
+        self.cluster = cluster
+        """Which brokers there are, and who leads what."""
+        self.topics = topics
+        """Their names and settings. To drop one with all that depends on it, call `BrokerCore.drop_topic`."""
+        self.records: RecordStore = cluster.routed or store
+        """The records of all partitions. Call `check_producible` before appending a client's records."""
+        self.led: RecordStore = store
+        """The records of partitions that this broker leads; for any other the result is NotLeader."""
+        self.store: Inspectable = store
+        """Statistics and health of this broker's own store."""
+        self.epochs = store.epochs
+        """The current epoch, and where the earlier ones ended."""
+
+    # -- leaders -----------------------------------------------------------------------------------------------------
+
+    def check_leader(self, partition: TopicPartition) -> None:
+        """Check that this broker leads a partition, for requests that only a leader may answer. Raises: NotLeader."""
+        if self._routed is not None and not self._own_store.leads(partition):
+            raise NotLeader(str(partition))
+
+    def leads_all(self, partitions: Iterable[TopicPartition]) -> bool:
+        """Whether this broker leads all of these, so that `bounds` is up to date without asking other brokers."""
+        return self._routed is None or all(map(self._own_store.leads, partitions))
+
+    async def refresh_bounds(self, partitions: Iterable[TopicPartition]) -> None:
+        """Fetch current bounds and statistics of partitions led by other brokers, one call per broker.
+
+        Raises: NotLeader, Unavailable.
+        """
+        if self._routed is not None:
+            await self._routed.refresh_bounds(partitions)
+
+    def has_one_leader(self, partitions: Iterable[TopicPartition]) -> bool:
+        """Whether appends to all of these can be atomic."""
+        return self._routed is None or self._routed.has_one_leader(partitions)
+
+    # -- records -----------------------------------------------------------------------------------------------------
+
+    def check_producible(self, partition: TopicPartition, *, keyed: bool = False) -> TopicMetadata:
+        """The topic of a partition that clients may write to; `keyed` means that the caller checks the records' keys.
+
+        Raises: InvalidTopicName, UnknownTopic, UnknownPartition, InternalTopic, KeyMissing.
+        """
+        topic = self.topics.check_partition(partition)
+        if topic.internal:
+            raise InternalTopic(topic.name)
+        if not keyed and topic.settings.is_compacted:
+            raise KeyMissing(topic.name)
+        return topic
+
+    async def choose_format(self, topic: TopicMetadata, needs_keys: Callable[[TopicMetadata], bool]) -> TopicMetadata:
+        """Return the topic, converted to a batch topic if it is still unused and its first records need keys.
+
+        `needs_keys` is called only while the topic can be converted. Raises: as `Conversions.prepare_for_keys`.
+        """
+        conversions = self.topics.conversions
+        if conversions.may_take_keys(topic) and needs_keys(topic):
+            return await conversions.prepare_for_keys(topic.name)
+        return topic
+
+    async def trim(self, partition: TopicPartition, offset: int) -> int:
+        """Delete the records before `offset`; returns the new log start offset.
+
+        Raises: UnknownTopic, UnknownPartition, InternalTopic, Unavailable.
+        """
+        self.check_producible(partition, keyed=True)
+        return await self.records.trim(partition, offset)
+
+    async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> tuple[int, int]:
+        """Offset and timestamp of the first record at or after `timestamp_ms`; -1 and -1 if there is none.
+
+        Records of a plain topic have no timestamp; the time of their commit counts, to the precision of an index
+        entry. For a batch without times it is the time at which it arrived.
+
+        Raises: UnknownTopic, UnknownPartition, Damaged, Unavailable.
+        """
+        offset = await self.records.find_timestamp(partition, timestamp_ms)
+        if offset >= self.records.bounds(partition).high_watermark:
+            return -1, -1
+        if self.topics.get(partition.topic).format is Format.PLAIN:
+            chunk = await self.records.read(partition, offset, 1)
+            times = [mark.timestamp_ms for mark in chunk.marks if mark.offset > offset]
+            return offset, times[0] if times else timestamp_ms
+        return await self._find_record(partition, offset, timestamp_ms)
+
+    async def find_largest_timestamp(self, partition: TopicPartition) -> tuple[int, int]:
+        """Offset and timestamp of the first record with the largest timestamp; -1 and -1 if the partition is empty.
+
+        The last append usually has the largest timestamp. But producers set timestamps, so a larger one may lie
+        anywhere before it. Raises: as `find_timestamp`.
+        """
+        largest_ms, step = self.records.statistics(partition).last_append_ms or 0, 1
+        while await self._has_timestamp(partition, largest_ms + step):
+            largest_ms += step
+            step *= 2
+        while step := step // 2:
+            if await self._has_timestamp(partition, largest_ms + step):
+                largest_ms += step
+        return await self.find_timestamp(partition, largest_ms)
+
+    async def _has_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> bool:
+        """Whether there is a record of this time or later."""
+        found = await self.records.find_timestamp(partition, timestamp_ms)
+        return found < self.records.bounds(partition).high_watermark
+
+    async def _find_record(self, partition: TopicPartition, offset: int, timestamp_ms: int) -> tuple[int, int]:
+        while (chunk := await self.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
+            for position, header in batches.headers(chunk.data):
+                if header.max_timestamp_ms < timestamp_ms and header.is_dated:
+                    continue
+                if header.base_timestamp_ms < 0 and header.max_timestamp_ms >= timestamp_ms:
+                    return header.base_offset, header.max_timestamp_ms
+                for record in decode(chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX):
+                    if record.timestamp_ms >= timestamp_ms:
+                        return record.offset, record.timestamp_ms
+            offset = chunk.next_offset
+        return -1, -1

@@ -1,31 +1,34 @@
 """The messages that `logmq consume` reads: of one partition or all, from one position to another.
 
-values only        the text protocol, which is the fastest way and works on every port that has it
-whole records      the Python API; also values that are followed, as it continues after a restart or a restore
-decoded records    HTTP, since the broker decodes; also whole records, if a cluster's leaders cannot be reached
+The Python API reads whole records, and everything that is followed, since it continues after a restart or a restore.
+The low-level client does what the Python API cannot:
+
+text protocol    values only: it is the fastest way to read them, and some ports have no other protocol
+HTTP             records that the broker decodes; whole records if the leaders of a cluster cannot be reached
 """
 
 from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from enum import Enum, auto
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec import UNSET
 
 from logmq.api.record import Record
-from logmq.cli.group_place import Stream
 from logmq.cli.messages import Messages
-from logmq.cli.options import is_offset
-from logmq.client import records as http
+from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
+from logmq.client.records import offset_at, record_batches
 from logmq.client.replies import Message
+from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange
 from logmq.model import Format
@@ -55,62 +58,51 @@ def from_http(topic: str, record: RecordAnswer, *, is_plain: bool = False) -> Ht
     return HttpRecord(*fields, decoded=None if record.decoded is UNSET else record.decoded, is_plain=is_plain)
 
 
-class ReadSpan(NamedTuple):
-    """The range to read in each partition, and for how long to wait for a broker that is away."""
+class Detail(Enum):
+    """How much of each message is read."""
 
-    start: str
-    end: str | None
-    retry_s: float
-
-    async def of(self, streams: Sequence[Stream], topic: TopicDescription) -> MessageSource:
-        """Resolve the range to offsets for these streams. Raises: RequestRefused.
-
-        Unless they follow, reading stops at the current end of each partition: a topic may grow as fast as it is read.
-        """
-        ends = {} if streams[0].follows else {each.index: each.high_watermark for each in topic.partitions}
-        if is_offset(self.start) and self.end is None:
-            return MessageSource(streams, topic, ends, self.retry_s)
-        async with HttpLink(streams[0].address, CONNECT_TIMEOUT_S) as link:
-            ends |= {
-                each.partition: await http.offset_at(link, each.topic, each.partition, self.end)
-                for each in streams
-                if self.end is not None
-            }
-            if not is_offset(self.start):
-                found = [await http.offset_at(link, each.topic, each.partition, self.start) for each in streams]
-                streams = [replace(each, offset=offset) for each, offset in zip(streams, found, strict=True)]
-        return MessageSource(streams, topic, ends, self.retry_s)
+    VALUES = auto()
+    RECORDS = auto()
+    """Also keys, headers and timestamps."""
+    DECODED = auto()
+    """Whole records, with keys and values that the broker has decoded."""
 
 
 @dataclass(frozen=True, slots=True)
 class MessageSource:
-    """Streams of several partitions, and the offsets at which to stop, by partition."""
+    """Some partitions of a topic, and the range to read in each of them."""
 
-    streams: Sequence[Stream]
+    server: Address
     topic: TopicDescription
+    detail: Detail
+    starts: Mapping[int, Offset]
+    """The first offset of each partition to read."""
     ends: Mapping[int, int]
+    """The offset before which to stop in each partition; empty if it `follows`."""
+    follows: bool
+    count: int | None
+    """How many messages of a partition are needed at most."""
     retry_s: float
+    """How long to wait for a broker that goes away."""
 
     def length(self) -> int | None:
         """How many offsets there are to read, if it is known in advance."""
         bounds = {each.index: (each.log_start_offset, each.high_watermark) for each in self.topic.partitions}
         length = 0
-        for stream in self.streams:
-            if stream.partition not in bounds or stream.count is not None or stream.offset == "latest":
+        for partition, offset in self.starts.items():
+            if partition not in bounds or self.count is not None or offset == "latest":
                 return None
-            start, end = bounds[stream.partition]
-            start = stream.offset if isinstance(stream.offset, int) else start
-            length += max(0, self.ends.get(stream.partition, end) - start)
+            start, end = bounds[partition]
+            length += max(0, self.ends.get(partition, end) - (offset if isinstance(offset, int) else start))
         return length
 
     async def batches(self) -> AsyncGenerator[Batch, None]:
-        """The messages of one stream after the other, or of all as they arrive if they have no end."""
-        first = self.streams[0]
-        suits_api = not first.decodes if isinstance(first, http.RecordStream) else first.follows
+        """The messages of one partition after the other, or of all as they arrive if it `follows`."""
+        suits_api = self.detail is Detail.RECORDS or (self.detail is Detail.VALUES and self.follows)
         if suits_api and await self._can_read_from_leaders():
             chosen = self._from_leaders()
-        elif first.follows:
-            chosen = _merged([self._of_stream(stream) for stream in self.streams])
+        elif self.follows:
+            chosen = _merged([self._of_partition(partition) for partition in self.starts])
         else:
             chosen = self._in_turn()
         async with aclosing(chosen) as batches:
@@ -119,7 +111,7 @@ class MessageSource:
 
     @property
     def _only_partition(self) -> int | None:
-        return self.streams[0].partition if len(self.streams) == 1 else None
+        return next(iter(self.starts)) if len(self.starts) == 1 else None
 
     async def _can_read_from_leaders(self) -> bool:
         """Whether the Python API can read this.
@@ -129,13 +121,13 @@ class MessageSource:
         """
         from logmq.api.async_client import AsyncClient  # noqa: PLC0415 - not needed for values only
 
-        first, ends = self.streams[0], {each.index: each.high_watermark for each in self.topic.partitions}
-        if any(isinstance(each.offset, int) and each.offset > ends.get(each.partition, 0) for each in self.streams):
+        ends = {each.index: each.high_watermark for each in self.topic.partitions}
+        if any(isinstance(offset, int) and offset > ends.get(index, 0) for index, offset in self.starts.items()):
             return False
         try:
             async with (
-                AsyncClient(first.address, timeout=_LEADER_TIMEOUT_S) as log,
-                log.topic(first.topic).read(partition=self._only_partition),
+                AsyncClient(self.server, timeout=_LEADER_TIMEOUT_S) as log,
+                log.topic(self.topic.name).read(partition=self._only_partition),
             ):
                 return True
         except LogMQError:  # HTTP reports it again if it is a refusal
@@ -144,14 +136,13 @@ class MessageSource:
     async def _from_leaders(self) -> AsyncGenerator[Batch, None]:
         from logmq.api.async_client import AsyncClient  # noqa: PLC0415
 
-        first, partition = self.streams[0], self._only_partition
-        starts: dict[int, Any] = {each.partition: each.offset for each in self.streams}
-        async with AsyncClient(first.address, timeout=self.retry_s) as log:
-            topic = log.topic(first.topic)
+        starts: dict[int, Any] = dict(self.starts)
+        async with AsyncClient(self.server, timeout=self.retry_s) as log:
+            topic = log.topic(self.topic.name)
             reading = (
-                topic.subscribe(start=starts, partition=partition)
-                if first.follows
-                else topic.read(start=starts, until=self.ends, partition=partition)
+                topic.subscribe(start=starts, partition=self._only_partition)
+                if self.follows
+                else topic.read(start=starts, until=self.ends, partition=self._only_partition)
             )
             only_payloads = self.topic.format == Format.PLAIN
             try:
@@ -162,27 +153,37 @@ class MessageSource:
                 raise ServerError("OFFSET_OUT_OF_RANGE", str(error)) from None
 
     async def _in_turn(self) -> AsyncGenerator[Batch, None]:
-        for stream in self.streams:
-            async with aclosing(self._of_stream(stream)) as batches:
+        for partition in self.starts:
+            async with aclosing(self._of_partition(partition)) as batches:
                 async for batch in batches:
                     yield batch
 
-    async def _of_stream(self, stream: Stream) -> AsyncGenerator[Batch, None]:
-        end = self.ends.get(stream.partition)
-        chosen = stream.batches() if isinstance(stream, MessageStream) else self._over_http(stream)
+    async def _of_partition(self, partition: int) -> AsyncGenerator[Batch, None]:
+        """The messages of one partition, read with the low-level client."""
+        end = self.ends.get(partition)
+        stream = MessageStream(
+            self.server, self.topic.name, partition, self.starts[partition], self.count, self.follows, CONNECT_TIMEOUT_S
+        )
+        chosen = stream.batches() if self.detail is Detail.VALUES else self._over_http(stream)
         async with aclosing(chosen) as batches:
             async for batch in batches:
                 in_range = batch if end is None else batch[: bisect_left(batch, end, key=attrgetter("offset"))]
                 if in_range:
-                    yield stream.partition, in_range
+                    yield partition, in_range
                 if len(in_range) < len(batch):
                     break
 
-    async def _over_http(self, stream: http.RecordStream) -> AsyncGenerator[Messages, None]:
+    async def _over_http(self, stream: MessageStream) -> AsyncGenerator[Messages, None]:
         is_plain = self.topic.format == Format.PLAIN
-        async with aclosing(stream.batches()) as batches:
+        async with aclosing(record_batches(stream, decodes=self.detail is Detail.DECODED)) as batches:
             async for batch in batches:
                 yield [from_http(stream.topic, one, is_plain=is_plain) for one in batch]
+
+
+async def offsets_at(server: Address, topic: str, partitions: Iterable[int], position: str) -> dict[int, int]:
+    """The offset of a position such as `-10` or `@<ms>` in each partition. Raises: RequestRefused."""
+    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+        return {partition: await offset_at(link, topic, partition, position) for partition in partitions}
 
 
 async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenerator[Batch, None]:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
-from dataclasses import dataclass
 from typing import Any
 
-from logmq.client import requests
 from logmq.client.address import Address
 from logmq.client.http_link import Caller, HttpLink, RequestRefused
+from logmq.client.streams import MessageStream
 from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecords, Placed
-from logmq.wire.http.records import READ_KEY, READ_RECORDS, KeyQuery, ReadQuery, RecordAnswer, RecordsAnswer
+from logmq.wire.http.records import READ_KEY, READ_RECORDS, KeyQuery, ReadQuery, RecordAnswer
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
 _PAGE_COUNT_MAX = 5_000
@@ -90,36 +89,20 @@ async def can_decode(address: Address, topic: str, timeout_s: float) -> bool:
     return True
 
 
-@dataclass(frozen=True, slots=True)
-class RecordStream:
-    """The records of one partition, read as `MessageStream` reads messages."""
+async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenerator[list[RecordAnswer], None]:
+    """Read what `stream.batches` would, but as whole records. With `decodes`, the broker decodes keys and values.
 
-    address: Address
-    topic: str
-    partition: int
-    offset: requests.Offset
-    count: int | None
-    follows: bool
-    timeout_s: float
-    decodes: bool = False
-    """Whether the broker decodes keys and values."""
-
-    async def batches(self) -> AsyncGenerator[list[RecordAnswer], None]:
-        """The records in lists of those that arrived together, never empty.
-
-        Raises: CannotConnect, ConnectionLost; RequestRefused, such as for an offset that is no longer kept.
-        """
-        offset, left = self.offset, self.count
-        async with HttpLink(self.address, self.timeout_s) as link:
-            while left is None or left > 0:
-                page = await self._page(link, offset, _PAGE_COUNT_MAX if left is None else min(left, _PAGE_COUNT_MAX))
-                if page.records:
-                    yield page.records
-                if page.next_offset >= page.last_stable_offset and not self.follows:
-                    return
-                offset = page.next_offset
-                left = None if left is None else left - len(page.records)
-
-    async def _page(self, link: HttpLink, offset: requests.Offset, count: int) -> RecordsAnswer:
-        query = ReadQuery(self.partition, str(offset), count, _LONG_POLL_MS if self.follows else 0, decode=self.decodes)
-        return await link.call(READ_RECORDS(query, topic=self.topic))
+    Raises: CannotConnect, ConnectionLost; RequestRefused, such as for an offset that is no longer kept.
+    """
+    offset, left, wait_ms = stream.offset, stream.count, _LONG_POLL_MS if stream.follows else 0
+    async with HttpLink(stream.address, stream.timeout_s) as link:
+        while left is None or left > 0:
+            count = _PAGE_COUNT_MAX if left is None else min(left, _PAGE_COUNT_MAX)
+            query = ReadQuery(stream.partition, str(offset), count, wait_ms, decode=decodes)
+            page = await link.call(READ_RECORDS(query, topic=stream.topic))
+            if page.records:
+                yield page.records
+            if page.next_offset >= page.last_stable_offset and not stream.follows:
+                return
+            offset = page.next_offset
+            left = None if left is None else left - len(page.records)

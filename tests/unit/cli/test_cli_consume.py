@@ -12,7 +12,7 @@ import pytest
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 
-from logmq.cli.group_place import GroupPosition
+from logmq.cli.group_position import GroupPosition
 from logmq.client.address import parse_address
 
 

@@ -5,29 +5,30 @@ from __future__ import annotations
 import gc
 import shlex
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import click
 
 from logmq.cli.broker_options import Target, server_option, target_argument
 from logmq.cli.decoding import Decoding, decoding_of
 from logmq.cli.formats import Rendering, rendering_of
-from logmq.cli.group_place import GroupPosition, Stream
+from logmq.cli.group_position import GroupPosition
 from logmq.cli.interrupts import finish, run, run_until_terminated
 from logmq.cli.messages import Messages, RawRecord, Stage, grep
-from logmq.cli.options import CountParameter, Position, Quantity, Separator, parse_seconds
-from logmq.cli.source import Batch, MessageSource, ReadSpan, from_http
+from logmq.cli.options import CountParameter, Position, Quantity, Separator, is_offset, parse_seconds
+from logmq.cli.source import Batch, Detail, MessageSource, from_http, offsets_at
 from logmq.cli.standard_output import while_output_is_read, write_all
 from logmq.cli.terminal import progress
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, connect
+from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription, connect
 from logmq.client.errors import ClientError, ServerError
 from logmq.client.http_link import HttpLink
-from logmq.client.records import RecordStream, newest_record, takes_http
-from logmq.client.replies import Message, PartitionSummary
-from logmq.client.streams import MessageStream
+from logmq.client.records import newest_record, takes_http
+from logmq.client.replies import Message
+from logmq.client.requests import Offset
 from logmq.model import Format
 from logmq.wire.http.records import KeyQuery
 
@@ -103,8 +104,7 @@ def consume(
     output of --format json can be restored with `logmq produce --format json`. With --format jsonl, the fields of JSON
     values become columns for pandas, Polars and DuckDB.
     """
-    topic, index = target.partition
-    rendering, decoding = rendering_of(form, key_separator, topic), decoding_of(decode, schema, registry, form)
+    rendering, decoding = rendering_of(form, key_separator, target.topic), decoding_of(decode, schema, registry, form)
     if key is not None:
         if follow or (group, count, end, pattern) != (None,) * 4 or start != "earliest":
             raise click.UsageError("--key cannot be used with --follow, --group, --count, --from, --until or --grep")
@@ -115,13 +115,19 @@ def consume(
     if ignore_case and pattern is None:
         raise click.UsageError("--ignore-case needs --grep")
     stages = [] if pattern is None else [grep(pattern, ignore_case=ignore_case)]
-    offset = int(start) if start.isdigit() else "latest" if start == "latest" else "earliest"
-    read_count = None if stages else count
-    stream = MessageStream(server, topic, index, offset, read_count, follow, CONNECT_TIMEOUT_S)
     printer = Printer(rendering, decoding, stages, count)
     gc.set_threshold(_GARBAGE_THRESHOLD)
-    span = ReadSpan(start, end, CONNECT_TIMEOUT_S if retry_ms is None else retry_ms / 1000)
-    run_until_terminated(_consume(stream, span, printer, group, whole_topic=target.index is None))
+    span = ReadSpan(start, end, follow, CONNECT_TIMEOUT_S if retry_ms is None else retry_ms / 1000)
+    run_until_terminated(_consume(server, target, span, printer, group))
+
+
+class ReadSpan(NamedTuple):
+    """The range to read in each partition as the user wrote it, and how long to wait for a broker that goes away."""
+
+    start: str
+    end: str | None
+    follows: bool
+    retry_s: float
 
 
 async def _newest(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:
@@ -136,39 +142,50 @@ async def _newest(server: Address, target: Target, key: str, rendering: Renderin
     sys.stdout.buffer.write(rendering.head + rendering.render(found.partition, shown))
 
 
-async def _consume(stream: Stream, span: ReadSpan, printer: Printer, group: str | None, *, whole_topic: bool) -> None:
-    """Print the messages of `stream`, or those of every partition of its topic."""
-    async with connect(stream.address) as connection:
-        topic = await connection.describe(stream.topic)
-    stream = await _with_records(stream, printer, is_plain=topic.format == Format.PLAIN)
-    streams = [replace(stream, partition=each.index) for each in topic.partitions] if whole_topic else [stream]
-    if len(streams) > 1 and (span.start.isdigit() or (span.end or "").isdigit()):
-        raise click.UsageError(
-            f"each of the {len(streams)} partitions has its own offsets: name one, such as {stream.topic}/0"
-        )
-    source = await span.of(streams, topic)
+async def _consume(server: Address, target: Target, span: ReadSpan, printer: Printer, group: str | None) -> None:
+    """Print the messages of a partition or a topic, from the offsets of `group` if it has any."""
+    source = await _source(server, target, span, printer)
     if group is None:
         await printer.print(source)
         return
-    async with aclosing(GroupPosition(stream.address, group, stream.topic, topic.format == Format.PLAIN)) as place:
-        if stream.follows:
+    async with aclosing(GroupPosition(server, group, target.topic, source.topic.format == Format.PLAIN)) as place:
+        if span.follows:
             await place.join()
-        resumed = [await place.resumed(each) for each in source.streams]
-        committed = [each for each, given in zip(resumed, source.streams, strict=True) if each is not given]
-        _check_offsets(group, committed, topic.partitions, whole_topic=whole_topic)
-        await printer.print(replace(source, streams=resumed), place)
+        committed = await place.committed(source.starts)
+        _check_offsets(group, committed, source.topic, whole_topic=target.index is None)
+        await printer.print(replace(source, starts={**source.starts, **committed}), place)
 
 
-def _check_offsets(
-    group: str, streams: Sequence[Stream], partitions: Sequence[PartitionSummary], *, whole_topic: bool
-) -> None:
+async def _source(server: Address, target: Target, span: ReadSpan, printer: Printer) -> MessageSource:
+    """Resolve the range to offsets. Without --follow, reading stops at the current end, since the topic may grow."""
+    async with connect(server) as connection:
+        topic = await connection.describe(target.topic)
+    detail = await _detail(server, topic, printer)
+    partitions = [each.index for each in topic.partitions] if target.index is None else [target.index]
+    if len(partitions) > 1 and (span.start.isdigit() or (span.end or "").isdigit()):
+        raise click.UsageError(
+            f"each of the {len(partitions)} partitions has its own offsets: name one, such as {topic.name}/0"
+        )
+    ends = {} if span.follows else {each.index: each.high_watermark for each in topic.partitions}
+    if span.end is not None:
+        ends |= await offsets_at(server, topic.name, partitions, span.end)
+    starts: Mapping[int, Offset]
+    if is_offset(span.start):
+        offset: Offset = int(span.start) if span.start.isdigit() else "latest" if span.start == "latest" else "earliest"
+        starts = dict.fromkeys(partitions, offset)
+    else:
+        starts = await offsets_at(server, topic.name, partitions, span.start)
+    count = None if printer.stages else printer.count
+    return MessageSource(server, topic, detail, starts, ends, span.follows, count, span.retry_s)
+
+
+def _check_offsets(group: str, offsets: Mapping[int, int], description: TopicDescription, *, whole_topic: bool) -> None:
     """Fail if unread messages were deleted, and name the commands that skip them. Raises: ClientError."""
-    starts = {each.index: each.log_start_offset for each in partitions}
-    offsets = {each.partition: each.offset for each in streams if isinstance(each.offset, int)}
+    starts = {each.index: each.log_start_offset for each in description.partitions}
     behind = [index for index, offset in offsets.items() if offset < starts.get(index, 0)]
     if not behind:
         return
-    topic, first = streams[0].topic, behind[0]
+    topic, first = description.name, behind[0]
     is_whole = whole_topic and all(offset <= starts[index] for index, offset in offsets.items())
     targets = [topic] if is_whole else [f"{topic}/{index}" for index in behind]
     commands = "; ".join([f"logmq group seek {shlex.quote(group)} {target} earliest" for target in targets])
@@ -179,22 +196,19 @@ def _check_offsets(
     )
 
 
-async def _with_records(stream: Stream, printer: Printer, *, is_plain: bool) -> Stream:
-    """The stream with whole records, if the output needs more than the stored values."""
+async def _detail(server: Address, topic: TopicDescription, printer: Printer) -> Detail:
+    """How much of each message the output needs, as far as the port provides it."""
     rendering, decoding = printer.rendering, printer.decoding
-    is_whole = rendering.whole and not is_plain
+    is_whole = rendering.whole and topic.format != Format.PLAIN
     if not is_whole and decoding is None:
-        return stream
-    place = (stream.address, stream.topic, stream.timeout_s)
-    if (rendering.can_omit or not is_whole) and not await takes_http(*place):
+        return Detail.VALUES
+    if (rendering.can_omit or not is_whole) and not await takes_http(server, topic.name, CONNECT_TIMEOUT_S):
         if is_whole:
             click.echo("this port accepts only the text protocol, which has no keys, headers or timestamps", err=True)
-        return stream
-    by_broker = decoding is not None and await decoding.asks_broker(stream.address, stream.topic)
-    if not (is_whole or by_broker):
-        return stream
-    start = (stream.address, stream.topic, stream.partition, stream.offset)
-    return RecordStream(*start, stream.count, stream.follows, stream.timeout_s, by_broker)
+        return Detail.VALUES
+    if decoding is not None and await decoding.asks_broker(server, topic.name):
+        return Detail.DECODED
+    return Detail.RECORDS if is_whole else Detail.VALUES
 
 
 async def _next_of(batches: AsyncIterator[Batch], *, follows: bool) -> Batch | None:
@@ -214,12 +228,12 @@ class Printer:
 
     async def print(self, source: MessageSource, place: GroupPosition | None = None) -> None:
         """Print the messages as they arrive; `place` then commits how far they were read."""
-        follows = source.streams[0].follows
+        follows = source.follows
         # On a terminal the messages themselves show the progress.
         shows = not follows and not sys.stdout.isatty()
         left, reached = self.count, dict[int, int]()
         sys.stdout.buffer.write(self.rendering.head)
-        with progress(f"from {source.streams[0].topic}", source.length(), enabled=shows) as shown:
+        with progress(f"from {source.topic.name}", source.length(), enabled=shows) as shown:
             async with aclosing(source.batches()) as batches:
                 while left != 0 and (batch := await _next_of(batches, follows=follows)) is not None:
                     partition, received = batch

@@ -1,15 +1,14 @@
-"""`logmq consume --group`: reads and commits a group's offsets in a topic.
+"""Membership of a group for a reader that chooses its own partitions, as `logmq consume --group --follow` does.
 
-With `--follow` the command is also a member of the group, so that others see it and cannot move its offsets. It reads
-all partitions that it was asked for, whatever the group assigns to it. So it can be in a group with other such
-commands, but not with other programs: when one joins, the command leaves.
+As a member, the reader is visible to others, and nobody can move its offsets. Unlike a `GroupFeed`, it ignores the
+partitions that the group assigns to it. So it can share a group with other instances of the same program, but not with
+other programs: when one joins, the follower leaves.
 """
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 
 from logmq.api.arguments.settings import TIMEOUT_S
@@ -18,95 +17,24 @@ from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, Connection, GroupMember, connect
+from logmq.client.connection import CONNECT_TIMEOUT_S, GroupMember, connect
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
-from logmq.client.records import RecordStream
-from logmq.client.replies import Message
-from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError
 
-_PROGRAM = "logmq-consume"
-"""The start of the client id, by which these commands recognise each other."""
 _LEAVE_S = 3.0
-
-Stream = MessageStream | RecordStream
-"""A stream of values only, or of whole records."""
-
-
-class GroupPosition:
-    """A group's committed offsets in a topic, stored by the broker."""
-
-    def __init__(self, server: Address, group: str, topic: str, is_plain: bool) -> None:
-        self._server = server
-        self._group = group
-        self._topic = topic
-        self._is_plain = is_plain
-        self._connection: Connection | None = None
-        self._member: Follower | None = None
-
-    async def aclose(self) -> None:
-        """Leave the group and close the connections to the broker."""
-        if self._member is not None:
-            await self._member.leave()
-            self._member = None
-        if self._connection is not None:
-            await self._connection.close()
-            self._connection = None
-
-    async def join(self) -> bool:
-        """Join the group, so that others see this reader and cannot move its offsets.
-
-        Returns False if the port accepts only the text protocol, which has no members.
-        Raises: ServerError: the group has members of other programs.
-        """
-        self._member = await join_group(self._server, self._group, self._topic)
-        return self._member is not None
-
-    async def resumed(self, stream: Stream) -> Stream:
-        """The stream, starting at the group's committed offset; unchanged if there is none."""
-        connection = await self._connected()
-        committed = await connection.committed(self._group, self._topic, partition=stream.partition)
-        return stream if committed is None else replace(stream, offset=committed)
-
-    async def commit_after(self, partition: int, message: Message) -> None:
-        """Commit the offset after a message: the high watermark if it is the last one, so that there is no lag."""
-        await self.commit(partition, message.end if self._is_plain else message.next_offset)
-
-    async def commit(self, partition: int, offset: int) -> None:
-        """Commit `offset`, from which the group will continue. Durability: as `Connection.commit`."""
-        if self._member is not None:
-            await self._member.commit(partition, offset)
-            return
-        try:
-            await self._commit(partition, offset)
-        except ConnectionLost:  # the broker closes this connection if it is idle between rare messages
-            await self.aclose()
-            await self._commit(partition, offset)
-        except ServerError as error:
-            if error.code != "GROUP_HAS_MEMBERS" or not await self.join():
-                raise
-            await self.commit(partition, offset)
-
-    async def _commit(self, partition: int, offset: int) -> None:
-        connection = await self._connected()
-        await connection.commit(self._group, self._topic, offset, partition=partition)
-
-    async def _connected(self) -> Connection:
-        if self._connection is None:
-            self._connection = await connect(self._server)
-        return self._connection
 
 
 class Follower:
-    """A membership, created by `join_group`."""
+    """A member that commits for all partitions of a topic. `join_group` creates it."""
 
-    def __init__(self, server: Address, cluster: ClusterClient, group: str, topic: str) -> None:
+    def __init__(self, server: Address, cluster: ClusterClient, group: str, topic: str, program: str) -> None:
         self._server = server
         self._cluster = cluster
         self._group = group
         self._topic = topic
+        self._program = program
         self._changes = Changes()
-        self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, f"{_PROGRAM}@{process_name()}")
+        self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, f"{program}@{process_name()}")
         self._tasks = Tasks()
         self._ended: LogMQError | None = None
         """Why this is no longer a member."""
@@ -179,7 +107,7 @@ class Follower:
         async with connect(self._server) as connection:
             with suppress(ServerError):  # the group is new, or may not be seen
                 members = (await connection.group(self._group)).members
-        if any(not member.client_id.startswith(_PROGRAM) for member in members):
+        if any(not member.client_id.startswith(self._program) for member in members):
             reason = f"group {self._group!r} has active members from other programs; stop them or use another group"
             raise ServerError("GROUP_HAS_MEMBERS", reason)
 
@@ -189,10 +117,13 @@ class Follower:
         self._member.close()
 
 
-async def join_group(server: Address, group: str, topic: str) -> Follower | None:
-    """Join a group; None if the port accepts only the text protocol. Raises: GroupHasMembers, CannotConnect."""
+async def join_group(server: Address, group: str, topic: str, program: str) -> Follower | None:
+    """Join a group whose members, if any, have client ids that start with `program`.
+
+    Returns None if the port accepts only the text protocol. Raises: GroupHasMembers, CannotConnect.
+    """
     cluster = ClusterClient([server], TIMEOUT_S)
-    follower = Follower(server, cluster, group, topic)
+    follower = Follower(server, cluster, group, topic, program)
     try:
         topic_id = await _topic_id(cluster, topic)
         if topic_id is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import socket
 import subprocess
@@ -17,6 +16,7 @@ from logmq.client.address import Address
 _START_TIMEOUT_S = 60.0
 _STOP_TIMEOUT_S = 30.0
 _KIB = 1024
+_SCHEDULER_CLOCK = 2
 
 
 def free_port() -> int:
@@ -82,9 +82,8 @@ class ServerProcess:
         raise RuntimeError(f"no {field} of process {self.pid}")
 
     def cpu_s(self) -> float:
-        """CPU time it has used so far."""
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        """CPU time it has used so far, from the clock that `clock_getcpuclockid` would return."""
+        return time.clock_gettime(~self.pid << 3 | _SCHEDULER_CLOCK)
 
     def kill(self) -> None:
         """kill -9."""

@@ -2,6 +2,7 @@
 #     docker compose --file deploy/cluster/compose.yaml up --detach
 # Use any of the ports 8080, 8081 and 8082. Kafka clients receive the brokers' addresses in the Docker network, so they must run
 # in a container there. In production, run each part on its own machines.
+# This S3 server does not sync, so a power cut or a crash of the machine can lose acknowledged messages: see deploy/README.md.
 
 x-broker: &broker
   build: ../..
@@ -87,6 +88,7 @@ services:
       - --auto-compaction-retention=1000
     volumes: ["etcd3:/data"]
 
+  # SeaweedFS answers before its files are on disk. For that, its volume must be on a file system that is mounted with `sync`.
   objects:
     image: chrislusf/seaweedfs:3.97
     command: server -dir=/data -filer -s3 -s3.port=8333 -s3.config=/etc/s3.json

@@ -1,7 +1,20 @@
 # Stateless brokers: kubectl apply --filename deploy/kubernetes/logmq.yaml
 # Needs an etcd (3.5 or later, three nodes, with auto-compaction) and a bucket; put their addresses and keys into the secret.
 # Generated from the Helm chart's default values: helm template logmq deploy/helm/logmq
+# After changing the secret, run `kubectl rollout restart deployment/logmq`. For TLS and for clients outside Kubernetes, generate
+# these manifests with other values: see deploy/README.md.
 
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: logmq
+spec:
+  # When nodes are drained, evict one broker at a time.
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: logmq
+---
 apiVersion: v1
 kind: Secret
 metadata:
@@ -34,11 +47,12 @@ metadata:
   name: logmq
 spec:
   replicas: 3
-  # Replace brokers one by one, so each can hand over its lanes before it exits.
+  # Replace brokers one by one, and stop if a new one does not become ready. It gets its lanes within a few seconds.
+  minReadySeconds: 5
   strategy:
     type: RollingUpdate
     rollingUpdate:
-      maxUnavailable: 1
+      maxUnavailable: 0
       maxSurge: 1
   selector:
     matchLabels:
@@ -51,6 +65,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
     spec:
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 45
       affinity:
         podAntiAffinity:
@@ -89,11 +104,26 @@ spec:
             # `logmq user add root --superuser --cluster etcd://...` and set LOGMQ_AUTHENTICATION to required.
             - name: LOGMQ_INSECURE
               value: "true"
-          readinessProbe:
+          # These two only connect. A broker that is waiting for etcd may not answer, and a restart would not help it.
+          startupProbe:
             tcpSocket:
               port: logmq
             periodSeconds: 1
-            failureThreshold: 1
+            failureThreshold: 120
+          livenessProbe:
+            tcpSocket:
+              port: logmq
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: logmq
+              scheme: HTTP  # HTTPS with LOGMQ_TLS=require
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 2
           resources:
             limits:
               memory: 2Gi

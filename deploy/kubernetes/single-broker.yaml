@@ -1,6 +1,7 @@
 # One broker without a volume: kubectl apply --filename deploy/kubernetes/single-broker.yaml
 # It backs itself up to a bucket, and a new pod restores that backup. Losing the node loses the last few seconds: see
-# docs/backup.md. Put the bucket's address and keys into the secret.
+# docs/backup.md. Put the bucket's address and keys into the secret. After changing it, run
+# `kubectl rollout restart statefulset/logmq`. There is no disruption budget, as it would keep the node from being drained.
 
 apiVersion: v1
 kind: Secret
@@ -19,6 +20,7 @@ kind: Service
 metadata:
   name: logmq
 spec:
+  # For clients outside Kubernetes, require logins, add `type: LoadBalancer`, and set LOGMQ_ADVERTISE to its address.
   selector:
     app: logmq
   ports:
@@ -74,12 +76,28 @@ spec:
             # Gives full access to anyone who can reach the service. deploy/README.md shows how to use logins instead.
             - name: LOGMQ_INSECURE
               value: "true"
-          # There is no answer until the restore has finished.
+          # The probes need no login. With LOGMQ_TLS=require, add `scheme: HTTPS` to each.
+          # There is no answer until the restore has finished, which may take up to six hours.
+          startupProbe:
+            httpGet:
+              path: /healthz
+              port: logmq
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 4320
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: logmq
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           readinessProbe:
             httpGet:
               path: /readyz
               port: logmq
             periodSeconds: 2
+            timeoutSeconds: 3
           resources:
             limits:
               memory: 2Gi

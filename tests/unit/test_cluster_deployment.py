@@ -1,16 +1,15 @@
-"""The files under deploy/ for a cluster say what the broker understands."""
+"""The Compose file, the Kubernetes manifests and the Helm chart of a cluster."""
 
 from __future__ import annotations
 
 import json
 import re
-import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
+from tests.integration.deployment.shipped import by_kind, chart, needs_helm
 
 from logmq.config import Config, load_config
 from logmq.config.quantities import parse_duration
@@ -26,12 +25,12 @@ POD: dict[str, Any] = KUBERNETES["Deployment"]["spec"]["template"]
 
 
 def settings(variables: dict[str, str]) -> Config:
-    """Those of LogMQ's own among some variables, read as the broker reads them."""
+    """The configuration that the broker would read from these environment variables."""
     return load_config({}, {name: value for name, value in variables.items() if name.startswith("LOGMQ_")})
 
 
-def test_compose_has_three_of_what_must_not_be_alone() -> None:
-    """Brokers, which are alike but for their port, and etcd, whose nodes know each other and compact."""
+def test_compose_has_three_brokers_and_three_etcd_nodes() -> None:
+    """The brokers differ only in their ports, and etcd compacts its history."""
     services = COMPOSE["services"]
     brokers = [services[f"broker{number}"] for number in (1, 2, 3)]
     assert len({broker["ports"][0] for broker in brokers}) == 3
@@ -49,7 +48,7 @@ def test_compose_has_three_of_what_must_not_be_alone() -> None:
 
 
 def test_the_brokers_of_compose_know_the_s3_servers_key() -> None:
-    """It stands in the server's own file."""
+    """Their credentials are those in s3.json."""
     (identity,) = json.loads((DEPLOY / "cluster" / "s3.json").read_text())["identities"]
     (key,) = identity["credentials"]
     environment = COMPOSE["services"]["broker1"]["environment"]
@@ -58,7 +57,7 @@ def test_the_brokers_of_compose_know_the_s3_servers_key() -> None:
 
 
 def test_kubernetes_keeps_nothing_on_its_nodes() -> None:
-    """Three alike, which anybody may throw away; credentials are in a secret."""
+    """The three brokers have no persistent volume, and their credentials are in a secret."""
     assert KUBERNETES["Deployment"]["spec"]["replicas"] == 3
     assert POD["spec"]["volumes"] == [{"name": "scratch", "emptyDir": {}}]
     (container,) = POD["spec"]["containers"]
@@ -70,20 +69,28 @@ def test_kubernetes_keeps_nothing_on_its_nodes() -> None:
     assert config.advertise is None, "pods find out their own addresses"
 
 
-def test_kubernetes_replaces_one_broker_after_the_other() -> None:
-    """Each is ready when it listens, and has time to hand over what it leads."""
+def test_kubernetes_replaces_one_broker_at_a_time() -> None:
+    """An old broker stops only once a new one is ready, and has time to hand over its lanes."""
     (container,) = POD["spec"]["containers"]
-    assert container["readinessProbe"]["tcpSocket"] == {"port": container["ports"][0]["name"]}
+    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz"
     assert container["ports"][0]["containerPort"] == Config().port
-    assert "livenessProbe" not in container
     assert KUBERNETES["Service"]["spec"]["selector"] == POD["metadata"]["labels"]
     assert KUBERNETES["Service"]["spec"]["ports"][0]["targetPort"] == container["ports"][0]["name"]
-    assert KUBERNETES["Deployment"]["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"] == 1
+    assert KUBERNETES["Deployment"]["spec"]["strategy"]["rollingUpdate"] == {"maxUnavailable": 0, "maxSurge": 1}
+    budget = KUBERNETES["PodDisruptionBudget"]["spec"]
+    assert budget == {"maxUnavailable": 1, "selector": {"matchLabels": POD["metadata"]["labels"]}}
     stop_s = LEAVE_TIME_MAX_S + Config().drain_timeout_ms / 1000
     assert POD["spec"]["terminationGracePeriodSeconds"] >= stop_s + 10, "and 10 s for services that are away"
 
 
-def test_no_example_is_taken_for_a_key() -> None:
+def test_kubernetes_does_not_restart_a_broker_that_waits_for_etcd() -> None:
+    """Such a broker accepts connections, but may not answer."""
+    (container,) = POD["spec"]["containers"]
+    for probe in ("startupProbe", "livenessProbe"):
+        assert container[probe]["tcpSocket"] == {"port": container["ports"][0]["name"]}
+
+
+def test_the_examples_contain_no_placeholder_keys() -> None:
     """Pods with a role need none, and a store refuses a made-up one."""
     for credentials in (
         KUBERNETES["Secret"]["stringData"],
@@ -93,16 +100,38 @@ def test_no_example_is_taken_for_a_key() -> None:
         assert not credentials.get("AWS_SECRET_ACCESS_KEY")
 
 
-@pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
-def test_the_manifests_are_what_the_chart_makes_of_its_own_values() -> None:
-    """So that there is one source of both."""
-    command = ["helm", "template", "logmq", str(CHART)]
-    made = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=40).stdout
-    assert list(yaml.safe_load_all(made)) == list(KUBERNETES.values())
+@needs_helm
+def test_the_manifests_match_the_chart_with_its_default_values() -> None:
+    """Except for the checksum of the secret, which nothing would update in the manifests."""
+    made = by_kind(chart())
+    del made["Deployment"]["spec"]["template"]["metadata"]["annotations"]["checksum/secret"]
+    assert made == KUBERNETES
+
+
+@needs_helm
+def test_a_changed_secret_restarts_the_brokers() -> None:
+    """Kubernetes restarts pods whose template has changed. Scaling leaves the template as it is."""
+    values = ["replicas=3", "replicas=5", "credentials.AWS_SECRET_ACCESS_KEY=new"]
+    usual, scaled, changed = [by_kind(chart(one))["Deployment"]["spec"]["template"] for one in values]
+    assert usual == scaled != changed
+
+
+@needs_helm
+def test_each_broker_gets_an_external_address() -> None:
+    """Its service also leads to a broker that is not ready. Without authentication the chart refuses to create any."""
+    text = chart("external.domain=mq.example.com", "settings.LOGMQ_AUTHENTICATION=required")
+    services = [one for one in yaml.safe_load_all(text) if one.get("spec", {}).get("type") == "LoadBalancer"]
+    assert [one["metadata"]["name"] for one in services] == ["logmq-0", "logmq-1", "logmq-2"]
+    for one in services:
+        assert one["spec"]["selector"] == {"statefulset.kubernetes.io/pod-name": one["metadata"]["name"]}
+        assert one["spec"]["publishNotReadyAddresses"]
+    assert by_kind(text)["StatefulSet"]["spec"]["podManagementPolicy"] == "Parallel"
+    with pytest.raises(ValueError, match="full access to anyone"):
+        chart("external.domain=mq.example.com")
 
 
 def test_the_chart_names_every_value_that_it_uses() -> None:
-    """A value that is not in values.yaml would be empty without a word."""
+    """A value that is not in values.yaml would silently be empty."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     templates = "".join(path.read_text() for path in (CHART / "templates").iterdir())
     assert set(re.findall(r"\.Values\.(\w+)", templates)) == set(values)

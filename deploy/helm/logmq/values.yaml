@@ -1,5 +1,5 @@
 # An etcd (3.5 or later, three nodes, with auto-compaction) and a bucket. `secret` names an existing secret that contains these
-# and the credentials as variables; without it the chart creates one.
+# and the credentials as variables; without it the chart creates one. `helm upgrade` restarts the brokers if it has changed.
 cluster: etcd://etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379/logmq
 objects: s3://bucket/logmq
 secret: ""
@@ -16,6 +16,19 @@ credentials:
 # `logmq user add root --superuser --cluster etcd://...` and set LOGMQ_AUTHENTICATION: required.
 settings:
   LOGMQ_INSECURE: "true"
+
+# A secret of the type kubernetes.io/tls with the brokers' certificate. It is mounted at /run/tls, and a renewed one needs
+# no restart. Put LOGMQ_TLS and LOGMQ_TLS_CLIENT_CA into `settings`, not into `secret`: the readiness probe depends on them.
+tlsSecret: ""
+
+# For clients outside Kubernetes. With the domain mq.example.com, each broker gets a load balancer of its own, and tells Kafka
+# clients and the other brokers to reach it at RELEASE-0.mq.example.com, RELEASE-1.mq.example.com and so on.
+external:
+  domain: ""
+  # For the services, such as your cloud's annotation for an internal load balancer.
+  annotations: {}
+  # Allow this although clients need neither a login nor a certificate.
+  insecure: false
 
 replicas: 3
 image: logmq

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 from tests.faults.strace import under, why_not
 from tests.integration.deployment.container import Surroundings
@@ -21,6 +22,9 @@ DATA = "/var/lib/logmq"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _DYNAMIC_USER = 61184
 """The first uid that systemd gives to a unit with DynamicUser."""
+_POD_FIELDS = {"metadata.namespace": "default", "metadata.name": "logmq-0"}
+
+needs_helm = pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
 
 
 @dataclass(frozen=True)
@@ -110,25 +114,45 @@ def manifests() -> dict[str, Any]:
     return by_kind((ROOT / "deploy" / "kubernetes" / "logmq.yaml").read_text())
 
 
+def chart(*values: str) -> str:
+    """The manifests that Helm makes with these `NAME=VALUE`. Raises: ValueError: the chart refuses them."""
+    command = [
+        "helm",
+        "template",
+        "logmq",
+        str(ROOT / "deploy" / "helm" / "logmq"),
+        *[f"--set={one}" for one in values],
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+    if done.returncode != 0:
+        raise ValueError(done.stderr)
+    return done.stdout
+
+
 def by_kind(text: str) -> dict[str, Any]:
     """Some manifests, by kind."""
     return {each["kind"]: each for each in yaml.safe_load_all(text) if each is not None}
 
 
+def pod_spec(said: Mapping[str, Any]) -> Any:
+    """The specification of the brokers' pods in these manifests."""
+    return (said.get("Deployment") or said["StatefulSet"])["spec"]["template"]["spec"]
+
+
 def pod(said: Mapping[str, Any], secret: Mapping[str, str]) -> Surroundings:
     """The broker's container in a pod of these manifests, with some values of the secret filled in."""
-    spec = said["Deployment"]["spec"]["template"]["spec"]
+    spec = pod_spec(said)
     (container,) = spec["containers"]
     variables = _service_links(said["Service"]) if spec.get("enableServiceLinks", True) else {}
     variables |= said["Secret"]["stringData"] | secret
     for each in container["env"]:
-        value = "default" if "valueFrom" in each else each["value"]  # the only field that is asked for is the namespace
+        value = each["value"] if "value" in each else _POD_FIELDS[each["valueFrom"]["fieldRef"]["fieldPath"]]
         variables[each["name"]] = re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], value)
     assert spec["securityContext"]["runAsNonRoot"] is True
     return replace(
         image().surroundings.with_variables(**variables),
         read_only=container["securityContext"]["readOnlyRootFilesystem"],
-        scratch=[mount["mountPath"] for mount in container["volumeMounts"]],
+        scratch=[mount["mountPath"] for mount in container["volumeMounts"] if not mount.get("readOnly")],
     )
 
 

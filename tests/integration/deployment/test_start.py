@@ -6,10 +6,11 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.certificates import Authority
@@ -148,27 +149,94 @@ def cluster_of(etcd: str, name: str) -> dict[str, str]:
     return {"LOGMQ_CLUSTER": f"{etcd}/{name}", "LOGMQ_OBJECTS": f"file://{shipped.DATA}/objects"}
 
 
-def check_pod(surroundings: Surroundings, network: Network, directory: Path) -> None:
-    """The broker starts beside the service's variables, and answers to all names that the service has."""
-    with started(surroundings, network, directory) as container:
+_KUBELET = """
+import http.client, socket, ssl, sys
+port, *request = sys.argv[1:]
+if not request:
+    socket.create_connection(("127.0.0.1", int(port)), 5).close()
+    raise SystemExit
+scheme, path = request
+if scheme == "HTTPS":
+    broker = http.client.HTTPSConnection("127.0.0.1", int(port), timeout=5, context=ssl._create_unverified_context())
+else:
+    broker = http.client.HTTPConnection("127.0.0.1", int(port), timeout=5)
+headers = {"Host": f"10.244.0.7:{port}", "User-Agent": "kube-probe/1.33", "Accept": "*/*", "Connection": "close"}
+broker.request("GET", path, headers=headers)
+raise SystemExit(not 200 <= broker.getresponse().status < 400)
+"""
+"""A probe as the kubelet sends it: to the pod's address, without a login, and without verifying the certificate."""
+
+
+def failing_probes(container: Container, manifests: Mapping[str, Any]) -> list[str]:
+    """Send the three probes of these manifests, and return the names of those that fail."""
+    (spec,) = shipped.pod_spec(manifests)["containers"]
+    ports = {one["name"]: str(one["containerPort"]) for one in spec["ports"]}
+
+    def command(probe: Mapping[str, Any]) -> list[str]:
+        if "exec" in probe:
+            return list(probe["exec"]["command"])
+        if get := probe.get("httpGet"):
+            return ["python", "-c", _KUBELET, ports[get["port"]], get.get("scheme", "HTTP"), get["path"]]
+        return ["python", "-c", _KUBELET, ports[probe["tcpSocket"]["port"]]]
+
+    names = ("startupProbe", "livenessProbe", "readinessProbe")
+    return [name for name in names if container.run(*command(spec[name]))[0] != 0]
+
+
+def test_kubernetes(network: Network, etcd: str, tmp_path: Path) -> None:
+    """The broker passes its probes, and answers to all names of the service."""
+    manifests = shipped.manifests()
+    with started(shipped.pod(manifests, cluster_of(etcd, "manifests")), network, tmp_path) as container:
+        assert failing_probes(container, manifests) == []
         assert container.run("logmq", "produce", "t", "hello")[0] == 0
         names = ("logmq", "logmq.default", "logmq.default.svc", "logmq.default.svc.cluster.local:8080")
         assert get(container, "/topics", *names).count('"name":"t"') == len(names)
 
 
-def test_kubernetes(network: Network, etcd: str, tmp_path: Path) -> None:
-    """The manifests, with the secret filled in."""
-    check_pod(shipped.pod(shipped.manifests(), cluster_of(etcd, "manifests")), network, tmp_path)
+@pytest.mark.long
+def test_kubernetes_with_a_single_broker(network: Network, tmp_path: Path) -> None:
+    """The broker passes its probes."""
+    manifests = shipped.by_kind((shipped.ROOT / "deploy" / "kubernetes" / "single-broker.yaml").read_text())
+    with started(shipped.pod(manifests, {"LOGMQ_BACKUP": "/tmp/backup"}), network, tmp_path) as container:
+        assert failing_probes(container, manifests) == []
 
 
-@pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
-def test_helm(network: Network, etcd: str, tmp_path: Path) -> None:
-    """The chart, with values instead."""
-    found = cluster_of(etcd, "chart")
-    values = [f"--set-string=cluster={found['LOGMQ_CLUSTER']}", f"--set-string=objects={found['LOGMQ_OBJECTS']}"]
-    command = ["helm", "template", "logmq", str(shipped.ROOT / "deploy" / "helm" / "logmq"), *values]
-    made = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=40).stdout
-    check_pod(shipped.pod(shipped.by_kind(made.decode()), {}), network, tmp_path)
+_TLS = ["tlsSecret=certificate", "settings.LOGMQ_TLS=require"]
+_CHART_VALUES = {
+    "tls": _TLS,
+    "logins": [*_TLS, "settings.LOGMQ_AUTHENTICATION=required"],
+    "client certificates": [*_TLS, "settings.LOGMQ_TLS_CLIENT_CA=/run/tls/ca.crt"],
+}
+
+
+@shipped.needs_helm
+@pytest.mark.long
+@pytest.mark.parametrize("kind", _CHART_VALUES)
+def test_the_probes_of_the_chart_pass(
+    network: Network, etcd: str, tmp_path: Path, authority: Authority, kind: str
+) -> None:
+    """The chart's secret is mounted as Kubernetes would mount it."""
+    manifests = shipped.by_kind(shipped.chart(*_CHART_VALUES[kind]))
+    pair, secret = authority.sign("server"), tmp_path / "secret"
+    secret.mkdir(mode=0o755)
+    for name, file in {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": authority.file}.items():
+        (secret / name).write_bytes(file.read_bytes())
+    cluster = cluster_of(etcd, kind.replace(" ", "-"))
+    surroundings = replace(shipped.pod(manifests, cluster), volumes={"/run/tls": secret})
+    add_user = ["user", "add", "root", "--superuser", f"--cluster={cluster['LOGMQ_CLUSTER']}"]
+    subprocess.run([*network.under, sys.executable, "-m", "logmq", *add_user], input=b"a password\n", check=True)
+    with started(surroundings, network, tmp_path) as container:
+        assert failing_probes(container, manifests) == []
+
+
+@shipped.needs_helm
+@pytest.mark.long
+def test_a_broker_of_the_chart_announces_its_external_address(network: Network, etcd: str, tmp_path: Path) -> None:
+    """It also answers HTTP requests for that name."""
+    manifests = shipped.by_kind(shipped.chart("external.domain=mq.example.com", "external.insecure=true"))
+    with started(shipped.pod(manifests, cluster_of(etcd, "external")), network, tmp_path) as container:
+        assert failing_probes(container, manifests) == []
+        assert "logmq-0.mq.example.com:8080" in get(container, "/cluster", "logmq-0.mq.example.com:8080")
 
 
 def test_compose_of_a_cluster(network: Network, etcd: str, tmp_path: Path) -> None:

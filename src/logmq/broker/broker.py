@@ -263,7 +263,7 @@ class BrokerCore(TopicLogs):
         Raises: InvalidGroupName, GroupHasMembers, UnknownTopic, UnknownPartition, DiskFull, Throttled, Unavailable.
         """
         for partition in offsets:
-            self.topics.check_partition(partition)
+            await self.topics.find_partition(partition)
         now_ms = self._clock.now_ms()
         committed = {partition: StoredOffset(offset, now_ms) for partition, offset in offsets.items()}
         await self.group_admin.commit(group, committed)
@@ -273,7 +273,7 @@ class BrokerCore(TopicLogs):
 
         Raises: UnknownTopic, UnknownPartition, OffsetsLost.
         """
-        self.topics.check_partition(partition)
+        await self.topics.find_partition(partition)
         committed = (await self.group_admin.offsets([group])).get(group, {}).get(partition)
         if committed is not None:
             return committed.offset

@@ -144,6 +144,12 @@ class Topics:
             await self.refresh()
         return self.get(name)
 
+    async def find_partition(self, partition: TopicPartition) -> TopicMetadata:
+        """As `check_partition`, even if another broker added the partition a moment ago. Raises also Unavailable."""
+        if partition.index >= (await self.find(partition.topic)).partition_count:
+            await self.refresh()
+        return self.check_partition(partition)
+
     def check_new(
         self, name: str, partition_count: int | None, overrides: Mapping[str, str], *, internal: bool = False
     ) -> tuple[int, dict[str, SettingValue]]:

@@ -32,6 +32,7 @@ from logmq.errors import (
     NotCoordinator,
     OffsetOutOfRange,
     TooManyQueues,
+    Unavailable,
     UnknownGroup,
     UnknownQueue,
     UnknownTopic,
@@ -312,9 +313,10 @@ class QueueCoordinator:
         """
         partitions = [TopicPartition(name, index) for index in offsets]
         await self._logs.topics.find(name)
+        for partition in partitions:
+            await self._logs.topics.find_partition(partition)
         await self._logs.refresh_bounds(partitions)
         for partition in partitions:
-            self._logs.topics.check_partition(partition)
             bounds = self._logs.records.bounds(partition)
             if not 0 <= offsets[partition.index] <= bounds.high_watermark:
                 raise OffsetOutOfRange(offsets[partition.index], bounds.log_start_offset, bounds.high_watermark)
@@ -472,8 +474,10 @@ class QueueCoordinator:
             # end of a key's previous job must be durable before the next one starts.
             if handout.taken and needs_commit:
                 await self.log.flush()
-        except BaseException:
+        except BaseException as error:
             handout.give_back()
+            if handout.locks and isinstance(error, NotCoordinator):  # the next coordinator may load these locks
+                raise Unavailable("the queue moved to another broker while jobs were being taken") from error
             raise
         for served in queues:
             served.queue.wake()

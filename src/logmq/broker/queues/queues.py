@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -24,6 +25,7 @@ from logmq.config.groups import QueueSettings, queue_settings
 from logmq.errors import (
     InternalTopic,
     InvalidJobRequest,
+    JobFinished,
     LogMQError,
     Unavailable,
     UnknownGroup,
@@ -77,7 +79,13 @@ class Queues:
         router = logs.cluster.router
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
-            store, logs.topics, QUEUES_TOPIC, self._load, partition_count=count, router=router
+            store,
+            logs.topics,
+            QUEUES_TOPIC,
+            self._load,
+            partition_count=count,
+            router=router,
+            loads_in_background=not logs.alone,
         )
         self._logs = logs
         self._store = store
@@ -232,13 +240,18 @@ class Queues:
             try:
                 return await self._take(group, request)
             except (Unavailable, asyncio.CancelledError) as error:
-                returning = asyncio.ensure_future(self._return_if_possible(group, list(request.topics), request.id))
-                self._returning.add(returning)
-                returning.add_done_callback(self._returning.discard)
+                returning = self.return_in_background(self._return_if_possible(group, list(request.topics), request.id))
                 if isinstance(error, asyncio.CancelledError) or clock.monotonic() >= deadline_s:
                     raise
             await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
             request = replace(request, id=0)
+
+    def return_in_background(self, returning: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run work that gives jobs back. A broker that stops waits for it, as the jobs would otherwise stay locked."""
+        task = asyncio.ensure_future(returning)
+        self._returning.add(task)
+        task.add_done_callback(self._returning.discard)
+        return task
 
     async def _return_if_possible(self, group: str, topics: list[str], request_id: int) -> None:
         with suppress(LogMQError):  # then the locks expire
@@ -268,8 +281,37 @@ class Queues:
             if not acks or not all(map(_has_receipt, acks)):
                 raise
             return [_refusal(ack, error) for ack in acks]
-        failures = await self._acknowledge(group, worker, checked)
+        try:
+            failures = await self._acknowledge(group, worker, checked)
+        except Unavailable:
+            if self._logs.alone or not all(map(_has_receipt, acks)):
+                raise
+            return await self._acknowledge_again(group, worker, checked)
         return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
+
+    async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:
+        """Repeat acknowledgements whose outcome is unknown, as after a change of coordinators.
+
+        Each job is acknowledged on its own, since JobFinished would not tell whether all jobs of a lock are finished.
+        """
+        router, clock = self.coordinators.router, self._context.clock
+        assert router is not None
+        singles = [(number, replace(ack, offsets=[one])) for number, ack in enumerate(acks) for one in {*ack.offsets}]
+        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
+        while True:
+            try:
+                failures = await self._acknowledge(group, worker, [ack for _, ack in singles])
+                break
+            except Unavailable:
+                if clock.monotonic() >= deadline_s:
+                    raise
+            await router.leaders_changed()
+        errors: list[LogMQError | None] = [None] * len(acks)
+        for (number, ack), failure in zip(singles, failures, strict=True):
+            error = None if failure is None else _refusal(ack, error_of(failure))
+            if error is not None and not (type(error) is JobFinished and ack.outcome is Outcome.DONE):
+                errors[number] = error
+        return errors
 
     @routed("queues.acknowledge", once=True)
     async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:

@@ -11,8 +11,8 @@ from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
 from logmq.broker.queues.split import reason_for
 from logmq.broker.queues.state import Lock
-from logmq.errors import LogMQError, UnknownPartition
-from logmq.model import Format, TopicMetadata
+from logmq.errors import LogMQError
+from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.turns import in_turns
 from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
@@ -72,7 +72,8 @@ class ServedQueue:
         partitions = handout.request.topics[topic.name]
         for index in partitions or ():
             if not 0 <= index < topic.partition_count:
-                raise UnknownPartition(topic.name, index, topic.partition_count)
+                await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
+                topic = queue.topic()
         self.intake.taken_s = queue.context.clock.monotonic()
         queue.advance()
         if queue.lacks_keys:

@@ -40,7 +40,7 @@ C = TypeVar("C", bound=Coordinator)
 
 
 class Coordinators(Generic[C]):
-    """The coordinators of one topic on this broker. Belongs to the event loop's thread."""
+    """The coordinators of one topic on this broker. Not thread-safe."""
 
     def __init__(
         self,
@@ -51,10 +51,13 @@ class Coordinators(Generic[C]):
         *,
         partition_count: int = 1,
         router: Router | None = None,
+        loads_in_background: bool = False,
     ) -> None:
         """`load` reads the table of a partition and returns its coordinator; it is called again after an error.
 
         `partition_count` is for a new topic. `router` reaches the other brokers; a single broker has none.
+        With `loads_in_background`, `open` does not wait for the tables. That is for a `load` which calls other brokers:
+        these may be starting too, and accept no connections until their own `open` has returned.
         """
         self.topic = topic
         self.partition_count = partition_count
@@ -62,6 +65,7 @@ class Coordinators(Generic[C]):
         self._store = store
         self._topics = topics
         self._load = load
+        self._loads_in_background = loads_in_background
         self._loaded: dict[int, C] = {}
         self._loading: dict[int, asyncio.Task[None]] = {}
         self._attempts: dict[int, asyncio.Future[Exception | None]] = {}
@@ -87,8 +91,9 @@ class Coordinators(Generic[C]):
         await self.create_topic()
         self._follow_leaders()
         for index in range(self.partition_count):
-            if self._store.leads(TopicPartition(self.topic, index)):
-                with suppress(NotLeader):  # it was handed over a moment ago
+            self._load_if_led(index)
+            if not self._loads_in_background:
+                with suppress(NotLeader):  # another broker leads it
                     await self.wait_for(index)
         self._is_open = True
 
@@ -136,12 +141,10 @@ class Coordinators(Generic[C]):
 
     async def wait_for(self, index: int) -> C:
         """The coordinator of a partition, once it is loaded. Raises: NotLeader, and what `load` raises."""
-        partition = self.partition_of(index)
-        if index not in self._loaded and index not in self._loading and self._store.leads(partition):
-            self._start_loading(index)
+        self._load_if_led(index)
         error = await asyncio.shield(self._attempts[index]) if index in self._loading else None
         if index not in self._loaded:
-            raise error or NotLeader(str(partition))
+            raise error or NotLeader(str(self.partition_of(index)))
         return self._loaded[index]
 
     def all(self) -> dict[int, C]:
@@ -173,6 +176,10 @@ class Coordinators(Generic[C]):
             self._end_loading(index)
         if index in self._loaded:
             self._loaded.pop(index).close()
+
+    def _load_if_led(self, index: int) -> None:
+        if index not in self._loaded and index not in self._loading and self._store.leads(self.partition_of(index)):
+            self._start_loading(index)
 
     def _start_loading(self, index: int) -> None:
         self._attempts[index] = asyncio.get_running_loop().create_future()

@@ -6,14 +6,12 @@ import asyncio
 import inspect
 import struct
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from typing import Any, Protocol, TypeAlias
 
 from kio.schema.errors import ErrorCode
 
-from logmq.errors import LogMQError
 from logmq.limits import KIB
 from logmq.log_relay import logger
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS
@@ -23,7 +21,7 @@ from logmq.protocols.kafka.counting import count_error, count_errors, counted, e
 from logmq.protocols.kafka.encoding import is_small
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.messages import Fields, read_request, write_response
-from logmq.protocols.kafka.named_topics import names_unknown, names_unknown_in_turns
+from logmq.protocols.kafka.named_topics import look_up, names_unknown, topics_in
 from logmq.protocols.kafka.sasl import BEFORE_LOGIN
 
 _log = logger(__name__)
@@ -106,9 +104,7 @@ async def _later(frame: Frame, request: object, fields: Coroutine[Any, Any, Fiel
 
 async def _refreshed(request: object, handler: Handler, context: KafkaContext) -> Fields:
     """Call the handler, after a refresh if the request names topics that another broker may have just created."""
-    if await names_unknown_in_turns(request, context):
-        with suppress(LogMQError):  # topics that are still unknown are answered as such
-            await context.broker.topics.refresh()
+    await look_up(topics_in(request), context.broker)
     answered = handler(request, context)
     fields: Fields = await answered if inspect.iscoroutine(answered) else answered
     return fields

@@ -6,7 +6,6 @@ consumer closes it, or until the connection that opened it is lost. The jobs tha
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice
@@ -89,7 +88,6 @@ class ShareSessions:
     def __init__(self) -> None:
         self._sessions: dict[tuple[str, str], ShareSession] = {}
         self._size = 0
-        self._releasing: set[asyncio.Task[None]] = set()
 
     def open(self, request: ShareRequest, context: KafkaContext) -> ShareSession:
         """Open a session. It replaces an earlier one of the member, whose jobs stay locked. Raises: ApiError."""
@@ -143,9 +141,9 @@ class ShareSessions:
     def _lose(self, session: ShareSession, by_broker: bool) -> None:
         """As `close`. But if the broker has ended the connection, as it does when it stops, no attempt counts."""
         self._remove(session)
-        task = asyncio.ensure_future(_release(session, Outcome.RETURN if by_broker else Outcome.RETRY))
-        self._releasing.add(task)
-        task.add_done_callback(self._releasing.discard)
+        session.context.broker.queues.return_in_background(
+            _release(session, Outcome.RETURN if by_broker else Outcome.RETRY)
+        )
 
     def _remove(self, session: ShareSession) -> None:
         del self._sessions[session.group, session.member]

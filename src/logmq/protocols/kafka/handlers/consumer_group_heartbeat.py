@@ -25,6 +25,7 @@ from logmq.protocols.kafka.dispatch import finish, read
 from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import Fields
+from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -54,6 +55,7 @@ async def _heartbeat(
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)
         async for topic in in_turns(request.subscribed_topic_names or ()):
             context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
+        await look_up(topics_in(request), context.broker)
         groups = context.broker.groups.of(request.group_id).groups_of(ConsumerGroups)
         answer = await groups.consumer_heartbeat(request.group_id, beat)
     except LogMQError as error:

@@ -35,6 +35,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.gaps import LATE_S, has_records, without_gaps
 from logmq.protocols.kafka.leader_hints import LeaderHints
 from logmq.protocols.kafka.messages import read_request
+from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
 from logmq.protocols.kafka.packing import count_of, gathered, string_of
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
@@ -108,6 +109,8 @@ async def _fetch(frame: Frame, request: requests.Fetch, context: KafkaContext) -
         count_error(FETCH, code, context)
         return _pack(frame, code, (), iter(()))
     topics = context.broker.topics
+    if not context.broker.alone:
+        await look_up(topics_in(request), context.broker)
     topics_version, requested = topics.version, await _requested_partitions(request, context)
     hints = LeaderHints(context, _LEADER_TAG)
     bucket = context.session.rates.fetch

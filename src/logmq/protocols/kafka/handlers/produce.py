@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial
+from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -20,7 +21,7 @@ from logmq.protocols.kafka.context import TOPICS_CREATED_MAX, KafkaContext
 from logmq.protocols.kafka.dispatch import Answer, Response
 from logmq.protocols.kafka.errors import InvalidRequiredAcks, UnknownTopicId
 from logmq.protocols.kafka.framing import Frame, respond
-from logmq.protocols.kafka.named_topics import is_unknown
+from logmq.protocols.kafka.named_topics import Named, is_unknown, lacks, look_up
 from logmq.protocols.kafka.produce_request import PartitionData, ProduceRequest, TooManyItems, TopicData, read_produce
 from logmq.protocols.kafka.produce_response import PartitionResult, Topics, around_stored, finish, pack_stored, parts
 from logmq.protocols.kafka.topic_ids import find_topic
@@ -44,6 +45,8 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
     try:
         request = read_produce(frame, _TURN_ITEM_COUNT)
     except TooManyItems:
+        return _append_in_turns(frame, context)
+    if not context.broker.alone and any(lacks(context.broker, *named) for named in _topics_in(request)):
         return _append_in_turns(frame, context)
     if frame.version >= _IDS_SINCE:
         request = replace(request, topics=[_named(topic, context) for topic in request.topics])
@@ -102,6 +105,12 @@ class _SamePartition:
         return finish(frame, self._context, [(self._topic, [outcome])], True, results)
 
 
+def _topics_in(request: ProduceRequest) -> Iterator[Named]:
+    for topic in request.topics:
+        name = UUID(bytes=topic.topic_id) if topic.topic_id else topic.name
+        yield name, max([one.partition for one in topic.partitions], default=0)
+
+
 def _named(topic: TopicData, context: KafkaContext) -> TopicData:
     found = find_topic(topic.topic_id, context.broker.topics)
     return replace(topic, name="" if found is None else found.name)
@@ -158,8 +167,9 @@ async def _completed(answer: _Appending | bytes | None) -> Response | None:
 
 
 async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | None:
-    """Handle a request with many partitions, yielding to other clients now and then. Later requests wait for it."""
+    """Handle a request with many partitions or unknown ones, in turns with other clients. Later requests wait."""
     request = await asyncio.to_thread(read_produce, frame)
+    await look_up(_topics_in(request), context.broker)
     if frame.version >= _IDS_SINCE:
         request = replace(request, topics=[_named(topic, context) async for topic in in_turns(request.topics)])
     admission = await _admit(frame, request, context)

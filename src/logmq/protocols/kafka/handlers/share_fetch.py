@@ -159,9 +159,12 @@ class _Exchange:
         """Look for topics and queues that the request names, and that another broker may have just created."""
         broker = self._context.broker
         known = broker.queue_registry.of_group(self._session.group)
-        if any(topic is None or topic.name not in known for topic in map(self._session.topic, self._request.topics)):
-            with suppress(LogMQError):  # those that are still unknown are answered as such
-                await broker.groups.refresh_queues()
+        for id, indexes in self._request.topics.items():
+            topic = self._session.topic(id)
+            if topic is None or topic.name not in known or max(indexes, default=0) >= topic.partition_count:
+                with suppress(LogMQError):  # those that are still unknown are answered as such
+                    await broker.groups.refresh_queues()
+                return
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.handlers.metadata import OPERATIONS_UNKNOWN
 from logmq.protocols.kafka.items import SUCCESS
 from logmq.protocols.kafka.messages import Fields
+from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
@@ -50,6 +51,7 @@ async def find_share_group(name: str, context: KafkaContext) -> GroupCoordinator
 async def heartbeat_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Let a member join, stay or leave. It needs the whole frame, since the client id is in the request's header."""
     request: requests.ShareGroupHeartbeat = await read(frame)
+    await look_up(topics_in(request), context.broker)
     try:
         fields = await _heartbeat(request, frame.client_id, context)
     except LogMQError as error:

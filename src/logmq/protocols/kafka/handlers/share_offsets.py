@@ -21,7 +21,6 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.handlers.share_groups import find_share_group, group_failure
 from logmq.protocols.kafka.items import SUCCESS
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.named_topics import is_unknown
 from logmq.protocols.kafka.plain import find_frame
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.security.access import Operation, ResourceType
@@ -111,8 +110,6 @@ async def alter_offsets(request: requests.AlterShareGroupOffsets, context: Kafka
         coordinator = await broker.groups.find(name)
         if coordinator.exists(name):
             _check_empty(name, await find_share_group(name, context))
-        if any(is_unknown(topic.topic_name, broker) for topic in request.topics):
-            await broker.refresh_topics()
         topics = [await _alter_topic(name, topic, context) async for topic in in_turns(request.topics)]
     except LogMQError as error:
         return {**_failure(error), "responses": ()}

@@ -1,0 +1,88 @@
+"""Queues while the brokers of a simulated cluster start and stop."""
+
+import asyncio
+
+from tests.unit.broker.queues.rig import GROUP, TOPIC, on_a_cluster
+
+from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.reading import JobReader
+from logmq.wire.jobs import Ack, Outcome, TakeRequest
+
+
+def coordinator_of(rig):
+    (server,) = [server for server in rig.cluster.servers if rig._coordinates(server.broker)]
+    return server
+
+
+@on_a_cluster
+async def test_a_broker_starts_without_waiting_for_its_queues(rig, monkeypatch):
+    """Loading them needs other brokers, which may be starting too and accept no connections yet."""
+    await rig.create()
+    await rig.send(b"a")
+    await rig.broker.queues.open(GROUP, TOPIC)
+    others_listen, refresh_bounds = asyncio.Event(), BrokerCore.refresh_bounds
+
+    async def refresh_later(broker, partitions):
+        await others_listen.wait()
+        await refresh_bounds(broker, partitions)
+
+    monkeypatch.setattr(BrokerCore, "refresh_bounds", refresh_later)
+    for node in list(rig.cluster._members):
+        await rig.cluster._members[node].leave()
+        rig.cluster._members.pop(node).kill()
+    async with asyncio.timeout(10):
+        await rig.cluster.start()
+    others_listen.set()
+    assert await rig.values(wait_ms=10_000) == [b"a"]
+
+
+@on_a_cluster
+async def test_a_job_that_is_being_read_during_a_handover_is_not_left_locked(rig, monkeypatch):
+    """Its lock is stored by then, but its worker gets no answer from the previous coordinator."""
+    await rig.create()
+    await rig.send(b"a")
+    await rig.broker.queues.open(GROUP, TOPIC)
+    handed_over, select = asyncio.Event(), JobReader.select
+
+    async def select_slowly(reader, *arguments, **options):
+        selection = await select(reader, *arguments, **options)
+        await handed_over.wait()
+        return selection
+
+    monkeypatch.setattr(JobReader, "select", select_slowly)
+    taking = asyncio.ensure_future(rig.take(lock_ms=3_600_000))
+    await asyncio.sleep(0.5)
+    leaving = rig.cluster._members[coordinator_of(rig).broker.cluster.node]
+    await leaving.leave()
+    handed_over.set()
+    assert [(job.value, job.attempt) for job in await taking] == [(b"a", 1)]
+
+
+@on_a_cluster
+async def test_workers_notice_nothing_of_a_rolling_restart(rig):
+    """No call fails, and every job is finished with its first attempt, although locks never expire."""
+    await rig.create(partitions=2)
+    queues, attempts, is_over = rig.broker.queues, [], asyncio.Event()
+    await queues.open(GROUP, TOPIC)
+    staying = rig.broker
+    for _ in range(10):
+        await rig.send(*[b"job"] * 100)
+
+    async def work():
+        while not is_over.is_set():
+            for taken in await queues.take(GROUP, TakeRequest({TOPIC: None}, "w", 1, 1000, 3_600_000)):
+                attempts.extend(taken.attempts)
+                done = Ack(TOPIC, taken.partition, taken.offsets, Outcome.DONE, taken.token)
+                assert await queues.acknowledge(GROUP, "w", [done]) == [None]
+
+    workers = []
+    for _ in range(4):
+        workers.append(asyncio.ensure_future(work()))
+        await asyncio.sleep(0.013)
+    for server in [server for server in rig.cluster.servers if server.broker is not staying]:
+        await rig.cluster.replace(server, is_killed=False)
+        await asyncio.sleep(0.5)
+    is_over.set()
+    await asyncio.gather(*workers)
+    assert set(attempts) == {1}
+    assert (await rig.report()).running == 0

@@ -66,11 +66,11 @@ def test_every_promise_has_its_tests() -> None:
     assert all(re.search(r"`tests/[\w/.]+`", promise) for promise in promises)
 
 
-def test_the_changelog_has_the_version() -> None:
-    """What is not released yet has its place on top, and a released version has a date."""
-    headings = re.findall(r"^## (.*)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert headings[0] == "[Unreleased]"
-    assert all(re.fullmatch(r"\[\d+\.\d+\.\d+\] - \d{4}-\d\d-\d\d", heading) for heading in headings[1:])
+def test_the_changelog_is_ordered_by_the_version_to_upgrade_from() -> None:
+    """Each section names a commit, as the version does, and its date. The newest is on top."""
+    *headings, _oldest = re.findall(r"^## (.*)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    dates = [re.fullmatch(r"Since [0-9a-f]{8} \((\d{4}-\d\d-\d\d, \d\d:\d\d) UTC\)", one)[1] for one in headings]
+    assert dates == sorted(dates, reverse=True)
     assert re.fullmatch(r"\d+\.\d+\.\d+\+(g[0-9a-f]{8}|unknown)", logmq.__version__)
 
 

@@ -35,12 +35,14 @@ nav:
       - Clusters: docs/cluster.md
       - Changelog: CHANGELOG.md
   - Reference:
-      - Python: docs/python-reference.md
+      - Python API: docs/reference/python.md
+      - Python docstrings: docs/python-reference.md
       - Command line: docs/reference/cli.md
       - HTTP: docs/reference/http.md
       - Text protocol: docs/reference/text-protocol.md
       - Kafka compatibility: docs/reference/kafka-compatibility.md
       - Settings: docs/reference/settings.md
+      - Queues: docs/reference/queues.md
       - Metrics: docs/reference/metrics.md
       - File formats: docs/reference/formats.md
   - Understand and change:

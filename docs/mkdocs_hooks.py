@@ -80,7 +80,7 @@ def _decision_list() -> str:
 
 def _python_reference() -> str:
     """Every name that `logmq` exports, as directives for mkdocstrings."""
-    parts = ["# Python reference", "This page is generated from the docstrings. [Python](python.md) has examples."]
+    parts = ["# Python docstrings", "This page is generated from the docstrings. [Python](python.md) has examples."]
     for title, names in _reference_sections():
         parts.append(f"## {title}")
         for name in names:

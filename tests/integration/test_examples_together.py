@@ -60,4 +60,4 @@ def test_the_pages_work_in_any_order(
             run_page(page, broker.address, capfd, monkeypatch)
         listed = run_line("logmq topic list", capfd, monkeypatch)
     uncounted = [line.split()[0] for line in listed.splitlines() if line.split()[3] == "-"]
-    assert uncounted == ["lines"], "the one topic that the text protocol has created"
+    assert uncounted == [], "no example has created a plain topic"

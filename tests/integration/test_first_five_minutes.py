@@ -104,12 +104,13 @@ def typed(command: str) -> str:
 
 
 def test_the_readmes_first_screen() -> None:
-    """Whoever reads no further knows what LogMQ is, and how to install it, start the broker and run all tests."""
-    install, in_a_checkout = blocks("sh")[:2]
+    """It says what LogMQ is, shows an example, and has the commands that start the broker and run all tests."""
+    in_a_checkout, install = blocks("sh")
     assert README.startswith("# LogMQ\n\nLogMQ is ")
     assert "pip install 'git+<repository>'" in install
     assert [typed(line) for line in in_a_checkout.splitlines()] == ["make serve", "make test"]
-    assert README[: README.index("make test")].count("\n") < 24
+    assert README.index("```python") < README.index("make test")
+    assert README[: README.index("make test")].count("\n") < 30
 
 
 def test_the_readmes_conversation_happens(tmp_path: Path) -> None:
@@ -124,36 +125,15 @@ def test_the_readmes_conversation_happens(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "greetings.log").read_bytes().startswith(first_bytes)
 
 
-@needs_nc
-def test_the_readmes_commands_work(tmp_path: Path) -> None:
-    """Each command of the README's five minutes does what it is there for.
-
-    The one that waits for Ctrl-C is left out.
-    """
-    commands = [typed(line) for block in blocks("sh")[2:] for line in block.splitlines()]
-    assert len(commands) >= 8
+def test_the_readmes_example_runs(tmp_path: Path) -> None:
+    """With a broker of its own, and with the client that its comment suggests."""
+    (code,) = blocks("python")
+    expected = "welcome, ada@example.com\n2 signups so far\n"
+    (tmp_path / "embedded.py").write_text(code)
+    assert shell("python embedded.py", tmp_path) == expected
     with BrokerProcess(tmp_path / "data") as broker:
-        for command in commands:
-            if "--follow" in command or "logmq verify" in command:
-                continue
-            shell(command, tmp_path, {"LOGMQ_SERVER": f"127.0.0.1:{broker.port}"})
-        (last,) = broker.ask(b"CONSUME events 0")
-        assert last == b"MESSAGE 0 11 first event"
-    for command in commands:
-        if "logmq verify" in command:
-            shell(command, tmp_path)
-
-
-def test_the_readmes_python_runs(tmp_path: Path) -> None:
-    """As a client of a broker, with a broker of its own, and as a worker."""
-    code, embedded, jobs = blocks("python")
-    (tmp_path / "embedded.py").write_text(embedded)
-    assert shell("python embedded.py", tmp_path) == "['hello']\n"
-    with BrokerProcess(tmp_path / "data") as broker:
-        (tmp_path / "program.py").write_text(code.replace("8080", str(broker.port)))
-        assert shell("python program.py", tmp_path) == "customer-1 {'item': 'tea', 'total': 12.5}\n"
-        (tmp_path / "jobs.py").write_text(jobs.replace("8080", str(broker.port)))
-        assert shell("python jobs.py", tmp_path) == "welcome for ada@example.com\n"
+        (tmp_path / "client.py").write_text(code.replace('Broker("shop-data")', f'Client("127.0.0.1:{broker.port}")'))
+        assert shell("python client.py", tmp_path) == expected
 
 
 # -- from nothing ----------------------------------------------------------------------------------------------------

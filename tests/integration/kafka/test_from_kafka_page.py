@@ -1,4 +1,4 @@
-"""What the README shows of Kafka clients happens as it stands there."""
+"""The first examples of docs/from-kafka.md print what the page shows."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import CLIENTS
 
-README = (Path(__file__).parents[3] / "README.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "from-kafka.md").read_text()
 CONFLUENT = CLIENTS[0]
 
 
 def block(language: str, word: str) -> str:
-    """The README's code block in a language that has this word in it."""
-    found = re.findall(rf"^```{language}\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
+    """The page's code block in a language that has this word in it."""
+    found = re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
     (one,) = [code for code in found if word in code]
     return str(one)
 

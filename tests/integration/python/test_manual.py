@@ -1,4 +1,4 @@
-"""docs/python.md: its examples print what it says, and its reference is complete."""
+"""The examples of the Python guide and reference print what the pages show, and the reference is complete."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ import pytest
 
 import logmq
 
-PAGE = (Path(__file__).parents[3] / "docs" / "python.md").read_text()
+DOCS = Path(__file__).parents[3] / "docs"
+GUIDE = (DOCS / "python.md").read_text()
+REFERENCE = (DOCS / "reference" / "python.md").read_text()
 
 
 def test_the_examples_print_what_follows_them(broker: logmq.Broker, capsys: pytest.CaptureFixture[str]) -> None:
     """They run one after the other, as a reader would paste them."""
-    examples = re.findall(r"```python\n(.*?)```(?:\n\n```text\n(.*?)```)?", PAGE, re.DOTALL)
+    examples = re.findall(r"```python\n(.*?)```(?:\n\n```text\n(.*?)```)?", GUIDE + REFERENCE, re.DOTALL)
     assert len(examples) > 10
     names = {"__name__": "__main__"}
     try:
@@ -33,11 +35,11 @@ def test_the_reference_has_every_call_with_its_parameters() -> None:
         for name, function in inspect.getmembers(kind, inspect.isfunction):
             if not name.startswith("_"):
                 wanted = list(inspect.signature(function).parameters)[1:]
-                shown = [re.findall(r"(?:^|, )\**(\w+)", one) for one in re.findall(rf"`{name}\((.*?)\)`", PAGE)]
+                shown = [re.findall(r"(?:^|, )\**(\w+)", one) for one in re.findall(rf"`{name}\((.*?)\)`", REFERENCE)]
                 assert wanted in shown, name
 
 
 def test_the_reference_has_every_exported_name() -> None:
     """The asynchronous twins are described together."""
     names = [name for name in logmq.__all__ if not name.startswith(("Async", "__"))]
-    assert [name for name in names if not re.search(rf"`(logmq\.)?{name}\b", PAGE)] == []
+    assert [name for name in names if not re.search(rf"`(logmq\.)?{name}\b", GUIDE + REFERENCE)] == []

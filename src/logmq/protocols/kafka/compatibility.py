@@ -237,8 +237,8 @@ offsets, the members of classic groups, and deletions. Other protocols show the 
 _PLAIN = """
 ## Plain topics
 
-Plain topics, which the text protocol creates, store only values. Their offsets are byte positions, so Kafka clients
-see gaps between them, as in a compacted topic.
+The offsets of a [plain topic](../concepts.md#the-two-formats) are byte positions, so Kafka clients see gaps between
+them, as in a compacted topic.
 
 | | in a plain topic |
 | --- | --- |

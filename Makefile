@@ -98,8 +98,10 @@ bench: $(VENV)/.installed-bench ## Load tests beside other brokers; results in b
 	$(BIN)/python bench/kafka_compare.py || status=1; \
 	exit $$status
 
-console: ## Build the web console from console/ (needs Node 20.19 or newer)
-	cd console && npm ci --silent && npm run --silent check && npm run --silent build
+console: $(VENV)/.installed ## Generate the web console's API types and build it (needs Node 20.19 or newer)
+	cd console && npm ci --silent
+	$(BIN)/python console/openapi/schemas.py | node console/openapi/generate.js console/src/api/schemas.ts
+	cd console && npm run --silent check && npm run --silent build
 
 # `build` fetches the build backend by itself, so neither LogMQ's dependencies nor the tools for development are installed.
 dist: $(BIN)/python ## Build the wheel and the source distribution into dist/
@@ -108,7 +110,7 @@ dist: $(BIN)/python ## Build the wheel and the source distribution into dist/
 	$(BIN)/python -m build
 
 clean: ## Remove what was built, never ./data
-	rm -rf $(VENV) dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache console/node_modules
+	rm -rf $(VENV) dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache console/node_modules console/openapi/node_modules
 	find src tests bench -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp files record which dependencies are installed, so pip runs again only when pyproject.toml has changed. The package

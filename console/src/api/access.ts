@@ -1,44 +1,17 @@
 /** Users, access rules and quotas: the calls of the HTTP API that manage them. */
 
 import { call, query, segment } from "./client";
+import type { Schemas } from "./types";
 
-export interface User {
-  user: string;
-  superuser: boolean;
-  created_ms: number;
-  /** Of SASL, by which it can log in. */
-  mechanisms: string[];
-}
+export type User = Schemas["UserAnswer"];
+export type AccessRule = Required<Schemas["RuleFields"]>;
+export type ResourceType = AccessRule["resource_type"];
+export type Rates = Required<Schemas["QuotaRates"]>;
+export type Quotas = Schemas["QuotasAnswer"] & { default: Rates };
 
-export type ResourceType = "topic" | "group" | "cluster" | "transactional_id";
+export const getUsers = async (signal: AbortSignal) => (await call<Schemas["UsersAnswer"]>("/users", { signal })).users;
 
-/** A rule as the broker has it, which is one of Kafka's ACLs. */
-export interface AccessRule {
-  permission: "allow" | "deny";
-  /** `User:alice`, or `User:*` for everybody. */
-  principal: string;
-  operation: string;
-  resource_type: ResourceType;
-  resource_name: string;
-  pattern_type: "literal" | "prefixed";
-  /** An address, or `*`. */
-  host: string;
-}
-
-/** Bytes a second; null leaves a rate to what holds by default. */
-export interface Rates {
-  produce: number | null;
-  fetch: number | null;
-}
-
-export interface Quotas {
-  default: Rates;
-  users: (Rates & { user: string })[];
-}
-
-export const getUsers = async (signal: AbortSignal) => (await call<{ users: User[] }>("/users", { signal })).users;
-
-export const createUser = (user: { user: string; password: string; superuser: boolean }) =>
+export const createUser = (user: Schemas["NewUser"]) =>
   call<User>("/users", { method: "POST", body: user });
 
 export const changePassword = (user: string, password: string) =>
@@ -54,7 +27,7 @@ export const removeRule = (rule: AccessRule) => call<unknown>(`/acls${query({ ..
 
 export const getQuotas = (signal: AbortSignal) => call<Quotas>("/quotas", { signal });
 
-/** Of a user, or with null the default one. Without any rate it is removed. */
+/** Sets the quota of a user, or the default quota if `user` is null. A quota without any rate is removed. */
 export const setQuota = (user: string | null, rates: Rates) => {
   const path = user === null ? "/quotas/default" : `/quotas/users/${segment(user)}`;
   const none = rates.produce === null && rates.fetch === null;

@@ -4,18 +4,15 @@ import { withoutRepetition } from "../logic/decoded";
 import { call, LOGIN, query, segment } from "./client";
 import type {
   Broker,
-  BrokerSetting,
   Cluster,
   Group,
-  GroupRow,
   NewRecord,
-  OffsetMove,
   RecordPage,
+  Schemas,
   Statistics,
   StoredAt,
   StreamRecord,
   Topic,
-  TopicRow,
   Whoami,
 } from "./types";
 
@@ -24,7 +21,7 @@ const PAGE_LENGTH = 10_000;
 
 export const getWhoami = () => call<Whoami>("/whoami");
 
-export const postLogin = (login: { user: string; password: string }) =>
+export const postLogin = (login: Schemas["NewLogin"]) =>
   call<Whoami>(LOGIN, { method: "POST", body: login });
 
 export const postLogout = () => call<void>("/logout", { method: "POST" });
@@ -36,31 +33,21 @@ export const getStatistics = (signal: AbortSignal) => call<Statistics>("/broker/
 export const getCluster = (signal: AbortSignal) => call<Cluster>("/cluster", { signal });
 
 export const getSettings = async (signal: AbortSignal) =>
-  (await call<{ settings: BrokerSetting[] }>("/broker/settings", { signal })).settings;
+  (await call<Schemas["SettingsAnswer"]>("/broker/settings", { signal })).settings;
 
-export interface TopicList {
-  topics: TopicRow[];
-  total: number;
-}
+export type TopicList = Schemas["TopicPage"];
 
 export const getTopics = (search: string, internal: boolean, signal: AbortSignal) =>
   call<TopicList>(`/topics${query({ search, internal, limit: PAGE_LENGTH })}`, { signal });
 
 export const getTopic = (topic: string, signal: AbortSignal) => call<Topic>(`/topics/${segment(topic)}`, { signal });
 
-export interface NewTopic {
-  name: string;
-  partitions?: number;
-  format: string;
-  settings: Record<string, string>;
-}
+export type NewTopic = Schemas["NewTopic"];
 
 export const createTopic = (topic: NewTopic) => call<Topic>("/topics", { method: "POST", body: topic });
 
-export const changeTopic = (
-  topic: string,
-  change: { partitions?: number; settings?: Record<string, string | null> },
-) => call<Topic>(`/topics/${segment(topic)}`, { method: "PATCH", body: change });
+export const changeTopic = (topic: string, change: Schemas["TopicChange"]) =>
+  call<Topic>(`/topics/${segment(topic)}`, { method: "PATCH", body: change });
 
 export const emptyTopic = (topic: string) => call<void>(`/topics/${segment(topic)}/records`, { method: "DELETE" });
 
@@ -89,7 +76,7 @@ export const valuePath = (topic: string, at: StoredAt) =>
 
 export const produce = async (topic: string, records: NewRecord[], signal: AbortSignal) =>
   (
-    await call<{ offsets: StoredAt[] }>(`/topics/${segment(topic)}/records`, {
+    await call<Schemas["ProducedAnswer"]>(`/topics/${segment(topic)}/records`, {
       method: "POST",
       body: { records },
       signal,
@@ -98,18 +85,13 @@ export const produce = async (topic: string, records: NewRecord[], signal: Abort
 
 /** All groups, or those that read a topic with their lag in it. */
 export const getGroups = async (signal: AbortSignal, topic?: string) =>
-  (await call<{ groups: GroupRow[] }>(`/groups${query({ topic, limit: PAGE_LENGTH })}`, { signal })).groups;
+  (await call<Schemas["GroupPage"]>(`/groups${query({ topic, limit: PAGE_LENGTH })}`, { signal })).groups;
 
 export const getGroup = (group: string, signal: AbortSignal) => call<Group>(`/groups/${segment(group)}`, { signal });
 
-export interface Reset {
-  topic: string;
-  partition?: number;
-  to: string | number;
-  dry_run: boolean;
-}
+export type Reset = Schemas["Reset"];
 
 export const resetOffsets = async (group: string, reset: Reset) =>
-  (await call<{ offsets: OffsetMove[] }>(`/groups/${segment(group)}/reset`, { method: "POST", body: reset })).offsets;
+  (await call<Schemas["ResetAnswer"]>(`/groups/${segment(group)}/reset`, { method: "POST", body: reset })).offsets;
 
 export const deleteGroup = (group: string) => call<void>(`/groups/${segment(group)}`, { method: "DELETE" });

@@ -1,6 +1,7 @@
 /** Requests to the broker that served this page, and what can go wrong with them. */
 
 import { signal } from "@preact/signals";
+import type { Schemas } from "./types";
 
 const TIMEOUT_MS = 30_000;
 
@@ -88,14 +89,8 @@ export async function open(path: string, request: Request): Promise<Response> {
   return response;
 }
 
-/** A problem document (RFC 9457), as far as the console reads it. */
-export interface ProblemDocument {
-  status: number;
-  title?: string;
-  detail?: string;
-  code?: string;
-  field?: string;
-}
+/** A problem document (RFC 9457). An error from a proxy has only a status. */
+export type ProblemDocument = Partial<Schemas["Problem"]> & { status: number };
 
 export function refusalOf({ status, title, detail, code, field }: ProblemDocument): Refusal {
   const reason = detail ?? title ?? `The request failed with status ${status}.`;

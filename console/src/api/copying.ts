@@ -2,26 +2,11 @@
 
 import { refusalOf, segment, Unreachable } from "./client";
 import { readEvents } from "./events";
+import type { Schemas } from "./types";
 
-export interface Copy {
-  to: string;
-  /** Add to a topic that exists. */
-  append: boolean;
-  partitions?: number;
-  from?: string;
-  until?: string;
-}
-
-/** `done` of `total` offsets. */
-export interface Progress {
-  done: number;
-  total: number;
-}
-
-export interface CopyProgress extends Progress {
-  copied_records: number;
-  copied_bytes: number;
-}
+export type Copy = Schemas["NewCopy"];
+export type CopyProgress = Schemas["CopyProgress"];
+export type Progress = Schemas["ConversionProgress"];
 
 /** Returns what was copied. Throws Refusal, Unreachable, or AbortError. */
 export function copyTopic(

@@ -2,7 +2,7 @@
 
 import { withoutRepetition } from "../logic/decoded";
 import { call, query, segment } from "./client";
-import type { GroupSetting, JobPage, JobState, Queue, QueueRow } from "./types";
+import type { JobPage, JobState, Queue, Schemas } from "./types";
 
 /** Queues that one answer may hold, which is as many as a broker can have. */
 const QUEUE_COUNT = 10_000;
@@ -16,10 +16,10 @@ const pathOf = ({ group, topic }: QueueName) => `/groups/${segment(group)}/queue
 
 /** All queues, or those of one topic. */
 export const getQueues = async (signal: AbortSignal, topic?: string) =>
-  (await call<{ queues: QueueRow[] }>(`/queues${query({ topic, limit: QUEUE_COUNT })}`, { signal })).queues;
+  (await call<Schemas["QueuePage"]>(`/queues${query({ topic, limit: QUEUE_COUNT })}`, { signal })).queues;
 
 export const getQueuesOf = async (group: string, signal: AbortSignal) =>
-  (await call<{ queues: Queue[] }>(`/groups/${segment(group)}/queues`, { signal })).queues;
+  (await call<Schemas["QueuesAnswer"]>(`/groups/${segment(group)}/queues`, { signal })).queues;
 
 export const getQueue = (queue: QueueName, signal: AbortSignal) => call<Queue>(pathOf(queue), { signal });
 
@@ -32,10 +32,10 @@ export type JobAction = "retry" | "cancel";
 
 /** Returns the number of jobs that were changed. */
 export const changeJobs = async (queue: QueueName, action: JobAction, body: { ids: string[] } | { states: JobState[] }) =>
-  (await call<{ count: number }>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body })).count;
+  (await call<Schemas["JobCount"]>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body })).count;
 
 export const getGroupSettings = async (group: string, signal: AbortSignal) =>
-  (await call<{ settings: GroupSetting[] }>(`/groups/${segment(group)}/settings`, { signal })).settings;
+  (await call<Schemas["GroupSettingsAnswer"]>(`/groups/${segment(group)}/settings`, { signal })).settings;
 
 export const changeGroupSetting = (group: string, name: string, value: string | null) =>
   call<unknown>(`/groups/${segment(group)}/settings`, { method: "PATCH", body: { settings: { [name]: value } } });

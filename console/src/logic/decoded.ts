@@ -23,7 +23,7 @@ export function decodedOf({ decoded, ...record }: StreamRecord, part: Part): Dec
 
 /** Why it could not be decoded. */
 export function problemOf({ decoded }: StreamRecord, part: Part): string | undefined {
-  return decoded?.[`${part}_problem`];
+  return decoded?.[`${part}_problem`] ?? undefined;
 }
 
 /** The number of a schema, with which some JSON begins, is no text. */

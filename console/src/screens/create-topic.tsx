@@ -31,9 +31,9 @@ export function CreateTopic({ name: proposed = "", onClose }: CreateProps) {
   const create = async () => {
     busy.value = true;
     failure.value = null;
-    const topic: NewTopic = { name: name.value, format: format.value, settings: {} };
+    const topic: NewTopic = { name: name.value, format: format.value };
     if (partitions.value) topic.partitions = Number(partitions.value);
-    if (retention.value) topic.settings["retention.ms"] = retention.value;
+    if (retention.value) topic.settings = { "retention.ms": retention.value };
     try {
       await createTopic(topic);
       say(`Topic ${topic.name} created`);

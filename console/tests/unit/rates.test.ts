@@ -46,22 +46,21 @@ test("a topic's rates are those of the last seconds, and unknown at first, after
   expect(at(61, null, 960)).toEqual([null, 60]);
 });
 
-const histogram = (...buckets: [number | string, number][]): Histogram => ({ count: buckets.at(-1)![1], sum: 0, buckets });
+const histogram = (...buckets: [number, number][]): Histogram => ({ count: buckets.at(-1)![1], sum: 0, buckets });
 
 test("quantiles lie within their bucket in proportion", () => {
-  const seen = histogram([1, 50], [2, 90], [4, 100], ["+Inf", 100]);
+  const seen = histogram([1, 50], [2, 90], [4, 100]);
   expect([quantile(seen, 0.5), quantile(seen, 0.7), quantile(seen, 0.99)]).toEqual([1, 1.5, 3.8]);
 });
 
 test("nothing observed has no quantile, and what is beyond all bounds is at the last one", () => {
-  expect(quantile(histogram([1, 0], ["+Inf", 0]), 0.5)).toBeNull();
-  expect(quantile(histogram([1, 0], [2, 1], ["+Inf", 10]), 0.99)).toBe(2);
+  expect(quantile(histogram([1, 0]), 0.5)).toBeNull();
   expect(quantile({ count: 10, sum: 0, buckets: [[1, 4], [2, 5]] }, 0.99)).toBe(2);
 });
 
 test("a difference counts what came in between, all of it after a restart", () => {
-  const before = histogram([1, 5], ["+Inf", 10]);
-  const after = histogram([1, 8], ["+Inf", 20]);
-  expect(difference(after, before)).toEqual(histogram([1, 3], ["+Inf", 10]));
+  const before = histogram([1, 5], [2, 10]);
+  const after = histogram([1, 8], [2, 20]);
+  expect(difference(after, before)).toEqual(histogram([1, 3], [2, 10]));
   expect(difference(before, after)).toEqual(before);
 });

@@ -51,13 +51,24 @@ def run(program: str, *arguments: str, timeout_s: float = 50) -> None:
 
 @needs_node
 def test_types() -> None:
-    """The sources are sound by strict TypeScript."""
+    """The sources pass TypeScript's strict checks."""
     run("tsc", "--noEmit")
 
 
 @needs_node
+@pytest.mark.skipif(not (SOURCES / "openapi" / "node_modules").exists(), reason="openapi-typescript is not installed")
+def test_generated_types_match_the_openapi_document(tmp_path: Path) -> None:
+    """The console is checked against what the broker sends today."""
+    schemas = subprocess.check_output([sys.executable, SOURCES / "openapi" / "schemas.py"], timeout=50)
+    generated = tmp_path / "schemas.ts"
+    subprocess.run(["node", SOURCES / "openapi" / "generate.js", generated], input=schemas, timeout=50, check=True)
+    committed = SOURCES / "src" / "api" / "schemas.ts"
+    assert generated.read_text() == committed.read_text(), "run `make console` and commit what it builds"
+
+
+@needs_node
 def test_logic() -> None:
-    """What needs no browser: rates, quantiles, windows of lists, hex, JSON, times."""
+    """The unit tests, which need no browser: rates, quantiles, windows of lists, hex, JSON, times."""
     run("vitest", "run", "--project", "unit")
 
 
@@ -74,29 +85,30 @@ def test_screens() -> None:
 @needs_browser
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_what_users_do_on_the_screens() -> None:
+def test_user_actions_in_the_browser() -> None:
     """The other browser tests."""
     others = sorted({path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")} - {*QUICK})
     run("vitest", "run", "--project", "browser", *others, timeout_s=580)
 
 
 @needs_node
-def test_the_built_files_are_what_the_sources_build(tmp_path: Path) -> None:
+def test_committed_build_matches_the_sources(tmp_path: Path) -> None:
     """Byte for byte: whoever changes the sources builds them, and nobody edits what was built."""
     run("vite", "build", "--outDir", str(tmp_path), "--emptyOutDir", "--logLevel", "warn")
     assert contents(tmp_path) == contents(BUILT), "run `make console` and commit what it builds"
 
 
 def test_the_lock_file_names_no_registry() -> None:
-    """Which one the packages come from is npm's setting, not ours; their checksums are here."""
+    """The registry is a setting of npm. The lock file has only the packages' checksums."""
     packages = json.loads((SOURCES / "package-lock.json").read_text())["packages"]
+    del packages["openapi"], packages["node_modules/logmq-console-openapi"]  # a directory of the console, and its link
     assert len(packages) > 10
     assert not [name for name, package in packages.items() if "resolved" in package]
     assert all("integrity" in package for name, package in packages.items() if name)
 
 
 def test_the_assets_are_small() -> None:
-    """All that a browser loads."""
+    """Everything that a browser loads stays under the size limit."""
     size = sum(len(gzip.compress(path.read_bytes())) for path in BUILT.rglob("*") if path.is_file())
     assert 10_000 < size < SIZE_MAX
 

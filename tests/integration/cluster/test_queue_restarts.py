@@ -55,7 +55,7 @@ class Workers:
             future.result()
 
     def _send(self) -> None:
-        while not self.has_sent_all.wait(0.05):
+        while not self.has_sent_all.wait(0.2):
             self._log.topic("jobs").send(b"job")
 
     def _ports(self, group: str) -> Iterator[int]:

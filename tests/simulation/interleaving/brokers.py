@@ -68,6 +68,7 @@ class Server:
         elif not isinstance(response, bytes):
             await response.appending
             response = response.result()
+        response = b"".join(response) if isinstance(response, list) else response
         position = 9 if version >= APIS[key].flexible_since else 8
         return entity_reader(response_schema(key, version))(response, position)[0]
 

@@ -492,12 +492,14 @@ class Queue:
             return JobFinishedElsewhere(job) if (token, id.offset) in self.state.endings else JobFinished(job)
         return UnknownJob(f"{job} has not been handed out to a worker of group {self.state.group}")
 
-    def release_worker(self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None) -> None:
+    def release_worker(
+        self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None, token_max: int = NEVER
+    ) -> None:
         """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
         topic, reason = self.state.topic, f"worker {worker} left without finishing it"
         for lock in self.state.locks():
             offsets = lock.by_worker().get(worker)
-            if offsets and (partitions is None or (topic, lock.partition) in partitions):
+            if offsets and lock.token <= token_max and (partitions is None or (topic, lock.partition) in partitions):
                 self.acknowledge(worker, Ack(topic, lock.partition, offsets, outcome, reason=reason))
 
     def return_unanswered(self, request_ids: Collection[int]) -> None:

@@ -340,6 +340,12 @@ class Queues:
         for one in self.coordinators.of(group).of_group(group):
             one.queue.release_worker(worker, outcome, None if partitions is None else set(partitions))
 
+    @routed("queues.return_earlier")
+    async def return_earlier(self, group: str, worker: str, partition: TopicPartition, token_max: int) -> None:
+        """Give back the jobs that a worker holds in a partition under locks up to this token."""
+        for one in self.coordinators.of(group).of_group(group, partition.topic):
+            one.queue.release_worker(worker, Outcome.RETURN, {partition}, token_max)
+
     # -- looking at queues -------------------------------------------------------------------------------------------
 
     async def reports(self, group: str, topic: str | None = None) -> list[QueueReport]:

@@ -48,6 +48,8 @@ class ShareSession:
         """By topic id."""
         self.plain_offsets: dict[TopicPartition, dict[int, int]] = {}
         """For the jobs from plain topics: the queue's offset by the one that the consumer knows, oldest first."""
+        self.tokens: dict[tuple[bytes, int], int] = {}
+        """By topic id and partition, the token of the latest lock that the consumer got here."""
         self.size = 0
         self.is_open = True
         """False once it has been closed or replaced."""
@@ -132,6 +134,18 @@ class ShareSessions:
         self._size += size - session.size
         session.partitions, session.size = partitions, size
 
+    def return_forgotten(self, session: ShareSession, request: ShareRequest) -> None:
+        """Give back the jobs of partitions that the consumer has dropped here because they have another leader now.
+
+        Kafka releases them when the leader changes, so clients discard their acknowledgements.
+        """
+        broker = session.context.broker
+        for id, indexes in request.forgotten.items():
+            for index in indexes:
+                token, topic = session.tokens.pop((id, index), None), session.topic(id)
+                if token and topic and not broker.leads_all([partition := TopicPartition(topic.name, index)]):
+                    broker.queues.return_in_background(_return_earlier(session, partition, token))
+
     async def close(self, session: ShareSession) -> None:
         """Close a session and release its jobs. Their attempts count, since one may have made the consumer stop."""
         if session.is_open:
@@ -150,6 +164,11 @@ class ShareSessions:
         session.is_open = False
         del session.context.on_close[session]
         self._size -= session.size
+
+
+async def _return_earlier(session: ShareSession, partition: TopicPartition, token: int) -> None:
+    with suppress(LogMQError):  # then the locks expire
+        await session.context.broker.queues.return_earlier(session.group, session.member, partition, token)
 
 
 async def _release(session: ShareSession, outcome: Outcome) -> None:

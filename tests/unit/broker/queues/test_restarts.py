@@ -3,9 +3,12 @@
 import asyncio
 
 from tests.unit.broker.queues.rig import GROUP, TOPIC, on_a_cluster
+from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.reading import JobReader
+from logmq.model import TopicPartition
+from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.wire.jobs import Ack, Outcome, TakeRequest
 
 
@@ -86,3 +89,20 @@ async def test_workers_notice_nothing_of_a_rolling_restart(rig):
     await asyncio.gather(*workers)
     assert set(attempts) == {1}
     assert (await rig.report()).running == 0
+
+
+@on_a_cluster
+async def test_jobs_come_back_when_a_share_consumer_follows_a_partition_to_its_new_leader(rig):
+    """Its client discards their acknowledgements. The job that it has taken at the new leader stays locked."""
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(b"a", b"b")
+    await asyncio.sleep(1)
+    new = rig.cluster.leader(TopicPartition(TOPIC, 0))
+    old = next(server for server in rig.cluster.servers if server is not new)
+    id = topic_id(rig.broker.topics.get(TOPIC))
+    for server in (old, new):
+        await server.ask("share_fetch", 2, share_fields(GROUP, "m", 0, id, max_records=1))
+    forgotten = [{"topic_id": id, "partitions": [0]}]
+    await old.ask("share_fetch", 2, share_fields(GROUP, "m", 1, id, topics=(), forgotten_topics_data=forgotten))
+    assert [(job.value, job.attempt) for job in await rig.take(2, wait_ms=1000)] == [(b"a", 1)]

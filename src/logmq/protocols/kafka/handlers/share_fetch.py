@@ -131,6 +131,8 @@ class _Exchange:
             await self._learn_of_queues()
         if request.has_acks:
             await self._acknowledge()
+        if request.forgotten:
+            self._context.shared.share_sessions.return_forgotten(self._session, request)
         if request.epoch == CLOSING_EPOCH:
             await self._context.shared.share_sessions.close(self._session)
         elif request.count_max > 0:
@@ -223,6 +225,7 @@ class _Exchange:
                 self._fail(ids[name], indexes or (), error)
             return
         for one in taken:
+            self._session.tokens[ids[one.topic], one.partition] = one.token
             self._add(self._answer(ids[one.topic], one.partition), one)
         if (bucket := self._context.session.rates.fetch) is not None:
             bucket.spend(sum([len(one.data) for one in taken]))

@@ -76,8 +76,8 @@ async def client(request: pytest.FixtureRequest, staged: Stage) -> Client:
     return connect(request.param, staged, no_security(), Config())
 
 
-async def test_who_reads_nothing_is_dropped(client: Client, caplog: pytest.LogCaptureFixture) -> None:
-    """After slow_reader_timeout_ms, with a line in the log."""
+async def test_a_client_that_stops_reading_is_disconnected(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    """This happens after slow_reader_timeout_ms, and is logged."""
     caplog.set_level("INFO")
     client.transport.room = 10
     client.time.advance(1)
@@ -89,8 +89,8 @@ async def test_who_reads_nothing_is_dropped(client: Client, caplog: pytest.LogCa
     assert caplog.messages == ["disconnected a client that does not read its responses"]
 
 
-async def test_who_reads_slowly_is_kept(client: Client) -> None:
-    """A large answer may take long on a slow line, as long as some of it goes within each timeout."""
+async def test_a_client_that_reads_slowly_stays_connected(client: Client) -> None:
+    """A large response may take long, as long as the client reads some of it within each timeout."""
     client.transport.room = 10
     await client.ask()
     for _ in range(20):
@@ -101,8 +101,8 @@ async def test_who_reads_slowly_is_kept(client: Client) -> None:
     assert not client.transport.closed
 
 
-async def test_who_never_reads_the_last_answer_is_dropped(client: Client) -> None:
-    """A transport that closes would wait for it without end."""
+async def test_draining_ends_if_the_client_never_reads_its_last_response(client: Client) -> None:
+    """The connection is aborted, because a closing transport would wait forever."""
     client.transport.room = 1_000_000
     await client.ask()
     draining = asyncio.create_task(client.connection.drain())
@@ -115,8 +115,8 @@ async def test_who_never_reads_the_last_answer_is_dropped(client: Client) -> Non
     assert client.time.timer_count == 0
 
 
-async def test_who_reads_the_last_answer_slowly_gets_all(client: Client) -> None:
-    """As long as some of it goes within each timeout."""
+async def test_shutdown_waits_for_a_client_that_reads_its_last_response_slowly(client: Client) -> None:
+    """The client only has to read some of it within each timeout."""
     client.transport.room = 1_000_000
     await client.ask()
     client.time.advance(10)
@@ -127,8 +127,8 @@ async def test_who_reads_the_last_answer_slowly_gets_all(client: Client) -> None
     assert client.transport.closed and not client.transport.aborted
 
 
-async def test_a_client_that_is_not_read_keeps_its_last_answer(client: Client) -> None:
-    """Closing would reset the connection, so the broker closes its own side and reads on until the client has too."""
+async def test_shutdown_half_closes_a_connection_whose_reading_is_paused(client: Client) -> None:
+    """A full close could reset the connection and lose the last response, so further input is discarded instead."""
     await client.ask()
     client.time.advance(10)
     client.connection.pause_reading()
@@ -140,8 +140,8 @@ async def test_a_client_that_is_not_read_keeps_its_last_answer(client: Client) -
     assert not client.connection.eof_received()
 
 
-async def test_a_silent_client_is_closed_at_once(client: Client) -> None:
-    """A broker that stops does not wait for it to close its side."""
+async def test_draining_closes_an_idle_connection_at_once(client: Client) -> None:
+    """The broker does not wait for the client to close its side."""
     await client.ask()
     client.time.advance(10)
     await client.connection.drain()
@@ -159,7 +159,7 @@ async def test_only_a_connection_without_tls_stays_half_open(client: Client, has
 
 
 async def test_nothing_is_written_to_a_closed_transport(client: Client, caplog: pytest.LogCaptureFixture) -> None:
-    """uvloop would raise. The protocol may not know: a client accepted just before a stop is closed silently."""
+    """uvloop would raise an error. A connection that was accepted just before a stop is closed without notice."""
     client.connection.data_received(client.question)
     client.transport.abort()
     await client.ask()
@@ -167,14 +167,14 @@ async def test_nothing_is_written_to_a_closed_transport(client: Client, caplog: 
 
 
 async def test_requests_set_no_timers(client: Client) -> None:
-    """A connection has one, for all its deadlines."""
+    """A connection has a single timer for all its deadlines."""
     await client.ask(5)
     assert client.time.timers_set == 1
 
 
 @pytest.mark.parametrize("protocol", ["text", "kafka"])
-async def test_the_time_to_log_in_does_not_depend_on_the_timeouts(protocol: str, staged: Stage) -> None:
-    """A client that is still sending then can read its last answers."""
+async def test_the_login_deadline_is_independent_of_other_timeouts(protocol: str, staged: Stage) -> None:
+    """The connection is only half closed, so the client can still read its last responses."""
     config = Config(idle_timeout_ms=0, slow_reader_timeout_ms=3_600_000)
     client = connect(protocol, staged, required_security(), config)
     client.time.advance(LOGIN_TIME_MAX_S - 0.1)

@@ -1,4 +1,4 @@
-"""What any `Files` does while the power is on: the same scenarios for a real directory and the simulated disk."""
+"""The contract of `Files`, apart from power cuts, tested on a real directory and on the simulated disk."""
 
 from __future__ import annotations
 
@@ -30,8 +30,7 @@ def test_a_created_file_is_empty_and_listed(files: Files) -> None:
     assert files.sizes() == {"t.log": 0}
 
 
-def test_create_opens_a_file_that_exists_as_it_is(files: Files) -> None:
-    """`create` never empties a file."""
+def test_create_keeps_the_content_of_an_existing_file(files: Files) -> None:
     files.create("f").write_at(0, [b"abc"])
     assert files.create("f").read_at(0, 10) == b"abc"
 
@@ -43,7 +42,7 @@ def test_a_missing_file_cannot_be_opened(files: Files) -> None:
     assert files.sizes() == {}
 
 
-def test_written_buffers_lie_one_after_the_other(files: Files) -> None:
+def test_the_buffers_of_a_write_are_contiguous(files: Files) -> None:
     """All buffers of a write follow each other from its position on, however many they are."""
     file = files.create("f")
     file.write_at(0, [b"ab", b"", b"cd"])
@@ -69,7 +68,7 @@ def test_a_gap_reads_as_zeros(files: Files) -> None:
     assert file.read_at(0, 20_000) == bytes(10_000) + b"x"
 
 
-def test_reads_end_with_the_file(files: Files) -> None:
+def test_reads_stop_at_the_end_of_the_file(files: Files) -> None:
     """A read returns the bytes from its position on, and nothing beyond the end."""
     file = files.create("f")
     content = Random(2).randbytes(20_000)
@@ -79,8 +78,7 @@ def test_reads_end_with_the_file(files: Files) -> None:
     assert file.read_at(5, 0) == b""
 
 
-def test_a_cached_read_is_the_same_or_none(files: Files) -> None:
-    """`read_cached_at` answers as `read_at` does or not at all."""
+def test_a_cached_read_returns_the_right_bytes_or_none(files: Files) -> None:
     file = files.create("f")
     content = Random(3).randbytes(20_000)
     file.write_at(0, [content])
@@ -88,8 +86,7 @@ def test_a_cached_read_is_the_same_or_none(files: Files) -> None:
         assert file.read_cached_at(position, 3000) in {None, content[position : position + 3000]}
 
 
-def test_cached_reads_are_kept(files: Files) -> None:
-    """The result of one read does not change with the next one, shorter or longer."""
+def test_a_later_cached_read_does_not_overwrite_an_earlier_result(files: Files) -> None:
     file = files.create("a.log")
     content = bytes(range(256)) * 64
     file.write_at(0, [content])
@@ -99,8 +96,8 @@ def test_cached_reads_are_kept(files: Files) -> None:
     assert all(data in {None, content[position : position + size]} for position, size, data in found)
 
 
-def test_a_truncated_file_has_lost_its_end_for_good(files: Files) -> None:
-    """If a file is cut and extended again, it has zeros where its old bytes were."""
+def test_truncated_bytes_do_not_return_when_a_file_grows(files: Files) -> None:
+    """They read as zeros."""
     file = files.create("f")
     file.write_at(0, [b"a" * 10_000])
     file.sync()
@@ -112,7 +109,7 @@ def test_a_truncated_file_has_lost_its_end_for_good(files: Files) -> None:
     assert file.read_at(4999, 9000) == b"a" + bytes(4000) + b"b"
 
 
-def test_syncing_and_forgetting_change_nothing_to_be_seen(files: Files) -> None:
+def test_syncing_and_dropping_the_cache_change_no_content(files: Files) -> None:
     """Content and names read the same after a sync, and after the cache was dropped."""
     file = files.create("f")
     file.write_at(0, [b"abc"])
@@ -150,7 +147,6 @@ def test_a_rename_replaces_the_file_that_had_the_name(files: Files) -> None:
 
 
 def test_renaming_a_file_to_its_own_name_changes_nothing(files: Files) -> None:
-    """A rename to the same name is no loss."""
     files.create("f").write_at(0, [b"abc"])
     files.rename("f", "f")
     assert files.sizes() == {"f": 3}
@@ -164,7 +160,7 @@ def test_a_missing_file_cannot_be_renamed(files: Files) -> None:
     assert files.sizes() == {"g": 0}
 
 
-def test_an_unlinked_file_lives_on_in_its_handles(files: Files) -> None:
+def test_an_unlinked_file_stays_usable_through_open_handles(files: Files) -> None:
     """After `unlink` the name is free, and open handles can still read and write the file."""
     file = files.create("f")
     file.write_at(0, [b"abc"])
@@ -182,8 +178,8 @@ def test_unlinking_a_missing_name_is_no_error(files: Files) -> None:
     assert files.sizes() == {}
 
 
-def test_names_reach_the_limit_of_the_file_system_and_no_further(files: Files) -> None:
-    """A name of 255 bytes works, one of 256 raises ENAMETOOLONG."""
+def test_names_may_have_255_bytes(files: Files) -> None:
+    """A longer name raises ENAMETOOLONG."""
     files.create("n" * 255).close()
     assert files.sizes() == {"n" * 255: 0}
     attempts: list[Callable[[str], object]] = [files.create, files.open, lambda name: files.rename("n" * 255, name)]
@@ -214,8 +210,8 @@ def test_a_closed_file_cannot_be_used(files: Files) -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_both_agree_on_any_sequence_of_calls(tmp_path: Path, seed: int) -> None:
-    """The same random calls on a directory and on a simulated disk leave the same names and bytes."""
+def test_the_simulated_disk_matches_a_real_directory_on_random_calls(tmp_path: Path, seed: int) -> None:
+    """Both return the same results, and end with the same names and bytes."""
     rng, trace = Random(seed), [f"seed {seed}"]
     directory, disk = Directory(tmp_path / "data"), SimulatedDisk(Random(seed), trace=trace)
     for _ in range(150):

@@ -1,4 +1,4 @@
-"""What every `Meta` promises about entries: the local one, and that of a cluster whose services may not answer."""
+"""The contract of `Meta` for entries, tested locally and on a cluster whose services sometimes do not answer."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Local | Cluster:
     return made
 
 
-async def test_entries_are_there_after_a_restart(backend: Local | Cluster) -> None:
+async def test_entries_survive_a_restart(backend: Local | Cluster) -> None:
     """They are found by kind and ordered by key, whatever characters keys and values contain."""
     async with backend.open() as meta:
         assert await meta.entries("user") == {}
@@ -62,7 +62,7 @@ async def test_entries_are_there_after_a_restart(backend: Local | Cluster) -> No
         assert await meta.entries("acl") == {"b": "other"}
 
 
-async def test_changes_replace_and_remove(backend: Local | Cluster) -> None:
+async def test_changes_replace_and_remove_entries(backend: Local | Cluster) -> None:
     """A call makes all its changes, and may remove a missing entry."""
     async with backend.open() as meta:
         await meta.change_entries("user", {"a": "1", "b": "2"})
@@ -71,8 +71,8 @@ async def test_changes_replace_and_remove(backend: Local | Cluster) -> None:
         assert await meta.entries("user") == {"a": "3"}
 
 
-async def test_an_older_database_gets_its_table(tmp_path: Path) -> None:
-    """Version 1 had no entries; its topics are kept."""
+async def test_a_version_1_database_gets_the_entries_table(tmp_path: Path) -> None:
+    """Its cluster id stays the same."""
     async with Local(tmp_path).open() as meta:
         assert isinstance(meta, SqliteMeta)
         cluster_id = await meta.cluster_id()

@@ -27,9 +27,8 @@ async def produce(store: LogStore, producer: ProducerBatch) -> None:
     await store.append([Append(T0, data, (0,), (0,), producer.record_count, 0, producer)])
 
 
-async def test_producers_are_known_until_they_are_silent_too_long(backend: Backend) -> None:
-    """They are listed with epoch, last sequence and time, even after a restart, until producer_id_expiration_ms have
-    passed."""
+async def test_idle_producers_expire(backend: Backend) -> None:
+    """Until producer_id_expiration_ms has passed, they are listed with their state, also after a restart."""
     bench = Bench(Config(retention_check_interval_ms=100))
     bench.spec("t", format=Format.BATCH)
     async with backend.open(bench) as store:
@@ -49,7 +48,9 @@ async def test_producers_are_known_until_they_are_silent_too_long(backend: Backe
 
 
 @pytest.mark.parametrize(("policy", "is_kept"), [("delete", False), ("compact", True), ("compact,delete", False)])
-async def test_only_a_policy_that_deletes_has_retention(backend: Backend, policy: str, is_kept: bool) -> None:
+async def test_retention_applies_only_if_the_cleanup_policy_includes_delete(
+    backend: Backend, policy: str, is_kept: bool
+) -> None:
     """A topic that is only compacted loses nothing by age or size."""
     bench = Bench(Config(retention_check_interval_ms=100, retention_ms=1000, retention_bytes=1, cleanup_policy=policy))
     bench.spec("t", segment_bytes=1024)

@@ -64,7 +64,7 @@ async def test_offsets_are_record_numbers(backend: Backend, bench: Bench) -> Non
         assert await offsets(store) == list(range(506))
 
 
-async def test_a_batch_sent_again_is_answered_with_its_first_offsets(backend: Backend, bench: Bench) -> None:
+async def test_a_duplicate_batch_returns_its_original_offsets(backend: Backend, bench: Bench) -> None:
     """This holds in the same commit, in a later one, and after a restart."""
     first, second = ProducerBatch(7, 0, 0, 3), ProducerBatch(7, 0, 3, 2)
     async with backend.open(bench) as store:
@@ -87,8 +87,8 @@ async def test_gaps_and_old_epochs_are_refused(backend: Backend, bench: Bench) -
         assert await offsets(store) == list(range(4))
 
 
-async def test_an_unknown_producer_repeats_a_batch_that_is_not_its_first(backend: Backend, bench: Bench) -> None:
-    """Its first batch may have been refused, and gets the chance to come before. If it has none, it goes on."""
+async def test_an_unknown_producer_must_retry_a_batch_that_is_not_its_first(backend: Backend, bench: Bench) -> None:
+    """This lets a first batch that was refused come before it. If there is none, the retry is accepted."""
     first, second = (batch(1, producer=ProducerBatch(7, 0, sequence, 1)) for sequence in (0, 1))
     forgotten = [batch(1, producer=ProducerBatch(8, 0, sequence, 1)) for sequence in (40, 41)]
     async with backend.open(bench) as store:
@@ -96,8 +96,8 @@ async def test_an_unknown_producer_repeats_a_batch_that_is_not_its_first(backend
         assert [result.first_offset for result in await store.append([first, second, *forgotten])] == [0, 1, 2, 3]
 
 
-async def test_a_refused_append_leaves_no_trace_of_its_producer(bench: Bench) -> None:
-    """A batch that was refused by a full disk can be sent again and is then stored."""
+async def test_a_batch_refused_by_a_full_disk_can_be_sent_again(bench: Bench) -> None:
+    """The refusal leaves the producer's sequence number unchanged."""
     backend = SimulatedBackend(seed=5)
     async with backend.open(bench) as store:
         await put(store, batch(1, producer=ProducerBatch(7, 0, 0, 1)))

@@ -1,4 +1,4 @@
-"""The storage contract, claim by claim, for every engine."""
+"""The storage contract, tested on every engine."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ async def read_all(store: LogStore, partition: TopicPartition, offset: int = 0) 
     return found
 
 
-async def test_append_answers_with_byte_positions(backend: Backend, bench: Bench) -> None:
-    """As in the specification, item-1 gets offset 0, and the next message `4 + length` more."""
+async def test_plain_offsets_are_byte_positions(backend: Backend, bench: Bench) -> None:
+    """The first message has offset 0, and each next one follows `4 + length` bytes later."""
     bench.spec("t")
     async with backend.open(bench) as store:
         first = await put(store, T0, b"item-1")
@@ -63,7 +63,7 @@ async def test_append_answers_with_byte_positions(backend: Backend, bench: Bench
     assert (second.first_offset, second.next_offset) == (10, 25)
 
 
-async def test_what_was_appended_is_read_back_also_after_a_restart(backend: Backend, bench: Bench) -> None:
+async def test_appended_records_are_read_back_after_a_restart(backend: Backend, bench: Bench) -> None:
     """Bytes, order and offsets survive a close."""
     bench.spec("t")
     payloads = [b"%d" % number * (number % 50) for number in range(2000)]
@@ -76,7 +76,7 @@ async def test_what_was_appended_is_read_back_also_after_a_restart(backend: Back
         assert store.bounds(T0).high_watermark == sum(4 + len(payload) for payload in payloads)
 
 
-async def test_many_appends_at_once_keep_their_order(backend: Backend, bench: Bench) -> None:
+async def test_concurrent_appends_keep_their_order(backend: Backend, bench: Bench) -> None:
     """Calls complete in call order, and a partition's records are stored in call order."""
     bench.spec("t")
     bench.spec("t", 1)
@@ -95,8 +95,8 @@ async def test_many_appends_at_once_keep_their_order(backend: Backend, bench: Be
         assert await read_all(store, T0) == await read_all(store, T1) == [b"%d" % n for n in range(500)]
 
 
-async def test_an_append_that_waits_for_nothing_keeps_its_place(backend: Backend, bench: Bench) -> None:
-    """With `at_once` a call does not overtake earlier ones, and promises the same."""
+async def test_an_append_with_at_once_does_not_overtake_earlier_ones(backend: Backend, bench: Bench) -> None:
+    """It is also stored like any other."""
     bench.spec("t")
     async with backend.open(bench) as store:
         calls = [store.append([append(T0, b"%d" % n)], at_once=n % 3 == 2) for n in range(30)]
@@ -131,8 +131,7 @@ async def test_read_returns_at_least_one_record(backend: Backend, bench: Bench) 
         assert chunk.data[4 : 4 + len(big)] == big
 
 
-async def test_read_nowait_says_the_same_or_nothing(backend: Backend, bench: Bench) -> None:
-    """`read_nowait` is `read`, or None where it would have to wait."""
+async def test_read_nowait_returns_the_same_as_read_or_none(backend: Backend, bench: Bench) -> None:
     bench.spec("t")
     async with backend.open(bench) as store:
         await put(store, T0, *[b"x" * 50] * 1000)
@@ -155,7 +154,7 @@ async def test_unknown_partitions_are_refused(backend: Backend, bench: Bench) ->
         assert not store.leads(T1)
 
 
-async def test_wait_ends_when_records_come(backend: Backend, bench: Bench) -> None:
+async def test_a_wait_ends_when_records_arrive(backend: Backend, bench: Bench) -> None:
     """A waiter is woken by a commit beyond its offset, and by nothing else."""
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -185,8 +184,7 @@ async def test_one_wait_watches_many_partitions(backend: Backend, bench: Bench) 
         assert await further_on
 
 
-async def test_a_wait_ends_when_one_of_its_partitions_goes(backend: Backend, bench: Bench) -> None:
-    """If one of them is dropped, or does not exist, the wait ends with an error."""
+async def test_a_wait_fails_if_one_of_its_partitions_is_dropped_or_missing(backend: Backend, bench: Bench) -> None:
     bench.spec("t", 0)
     bench.spec("t", 1)
     async with backend.open(bench) as store:
@@ -199,7 +197,7 @@ async def test_a_wait_ends_when_one_of_its_partitions_goes(backend: Backend, ben
             await waiter
 
 
-async def test_trim_moves_the_log_start_for_good(backend: Backend, bench: Bench) -> None:
+async def test_trim_moves_the_log_start_durably(backend: Backend, bench: Bench) -> None:
     """Reading earlier offsets raises an error with the valid range, even after a restart; old segments are deleted."""
     bench.spec("t", segment_bytes=2000)
     async with backend.open(bench) as store:
@@ -221,7 +219,7 @@ async def test_trim_moves_the_log_start_for_good(backend: Backend, bench: Bench)
         assert (await put(store, T0, b"x")).first_offset == 5200
 
 
-async def test_a_new_log_is_there_after_a_restart(backend: Backend, bench: Bench) -> None:
+async def test_a_new_log_survives_a_restart(backend: Backend, bench: Bench) -> None:
     """`create` makes empty logs that accept appends at once."""
     async with backend.open(bench) as store:
         await store.create([bench.spec("t"), bench.spec("t", 1)])
@@ -231,8 +229,8 @@ async def test_a_new_log_is_there_after_a_restart(backend: Backend, bench: Bench
         assert await read_all(store, T1) == [b"x"]
 
 
-async def test_a_dropped_log_leaves_nothing(backend: Backend, bench: Bench) -> None:
-    """Dropping fails waiters, and a new log of the same name begins at 0."""
+async def test_dropping_a_log_fails_its_waiters_and_deletes_its_records(backend: Backend, bench: Bench) -> None:
+    """A new log of the same name begins at offset 0."""
     bench.spec("t")
     async with backend.open(bench) as store:
         await put(store, T0, b"old")
@@ -254,7 +252,7 @@ async def test_a_dropped_log_leaves_nothing(backend: Backend, bench: Bench) -> N
 
 
 async def test_retention_by_size(backend: Backend, bench: Bench) -> None:
-    """Whole segments are deleted, as long as the rest has at least the configured size. They stay counted."""
+    """Whole segments are deleted while the rest is at least `retention.bytes`. `appended_bytes` still counts them."""
     bench.spec("t", segment_bytes=2000, retention_bytes=5000)
     async with backend.open(bench) as store:
         for number in range(100):
@@ -320,8 +318,7 @@ async def test_records_are_read_with_the_times_of_their_commits(backend: Backend
         assert last == bench.clock.ms
 
 
-async def test_a_clock_that_steps_back_does_not_disturb(backend: Backend, bench: Bench) -> None:
-    """Timestamps never decrease."""
+async def test_timestamps_never_decrease_when_the_clock_steps_back(backend: Backend, bench: Bench) -> None:
     bench.spec("t")
     async with backend.open(bench) as store:
         first = await put(store, T0, b"a")
@@ -331,8 +328,10 @@ async def test_a_clock_that_steps_back_does_not_disturb(backend: Backend, bench:
 
 
 @pytest.mark.parametrize("sync", [SyncMode.every(20), SYNC_NEVER])
-async def test_other_sync_modes_acknowledge_and_show(backend: Backend, bench: Bench, sync: SyncMode) -> None:
-    """With an interval records become visible with the next sync at the latest; with `never` at once."""
+async def test_records_are_stored_and_readable_without_sync_always(
+    backend: Backend, bench: Bench, sync: SyncMode
+) -> None:
+    """This holds for a sync interval and for `never`."""
     bench.config = Config(sync=sync)
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -343,7 +342,7 @@ async def test_other_sync_modes_acknowledge_and_show(backend: Backend, bench: Be
         assert await read_all(store, T0) == [b"x"]
 
 
-async def test_after_close_nothing_is_taken(backend: Backend, bench: Bench) -> None:
+async def test_appends_fail_after_close(backend: Backend, bench: Bench) -> None:
     """Appends after the close get Unavailable, never an acknowledgement."""
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -371,7 +370,7 @@ async def test_a_full_disk_fails_appends_and_recovers_without_restart(bench: Ben
         assert await read_all(store, T0) == [b"before", b"after"]
 
 
-async def test_atomic_appends_are_stored_wholly_or_not_at_all(bench: Bench) -> None:
+async def test_atomic_appends_are_all_or_nothing(bench: Bench) -> None:
     """With `atomic`, an error for one partition undoes the append to the other."""
     backend = SimulatedBackend(seed=3)
     bench.spec("t")
@@ -386,7 +385,7 @@ async def test_atomic_appends_are_stored_wholly_or_not_at_all(bench: Bench) -> N
         assert all(isinstance(result, Appended) for result in results)
 
 
-async def test_a_failed_sync_is_final(bench: Bench) -> None:
+async def test_a_failed_sync_fails_the_store_permanently(bench: Bench) -> None:
     """Waiting and later calls fail with Unavailable, and `on_failure` is called."""
     backend = SimulatedBackend(seed=4)
     bench.spec("t")
@@ -406,8 +405,8 @@ async def test_a_failed_sync_is_final(bench: Bench) -> None:
     assert len(bench.failures) == 1
 
 
-async def test_backpressure_says_when_there_is_room(backend: Backend, bench: Bench) -> None:
-    """`room` is None while there is room, otherwise a future that completes when the queue has shrunk."""
+async def test_backpressure_ends_when_the_queue_has_shrunk(backend: Backend, bench: Bench) -> None:
+    """`backpressure()` returns None while there is capacity, and otherwise a future to wait for."""
     bench.config = Config(append_queue_size_bytes=1 << 20)
     bench.spec("t")
     async with backend.open(bench) as store:

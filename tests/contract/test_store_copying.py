@@ -31,7 +31,7 @@ async def damage_at(store: LogStore, offset: int) -> tuple[int, int]:
     return caught.value.first_offset, caught.value.next_offset
 
 
-async def test_a_log_begins_where_it_is_told(backend: Backend, bench: Bench) -> None:
+async def test_a_log_can_start_at_any_offset(backend: Backend, bench: Bench) -> None:
     """After `skip_to` and `trim` to an offset the log is empty and continues from there, even after a restart."""
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -45,8 +45,8 @@ async def test_a_log_begins_where_it_is_told(backend: Backend, bench: Bench) -> 
         assert store.recovery.damaged_ranges == 0
 
 
-async def test_files_say_where_a_log_begins(tmp_path: Path, bench: Bench) -> None:
-    """After a gap, too, a record's position in its file follows from its offset, as `logmq dump` assumes."""
+async def test_a_segment_after_a_gap_is_named_after_its_first_offset(tmp_path: Path, bench: Bench) -> None:
+    """`logmq dump` needs this to derive a record's offset from its position in the file."""
     bench.spec("t")
     backend = LocalBackend(tmp_path / "data")
     async with backend.open(bench) as store:
@@ -59,9 +59,8 @@ async def test_files_say_where_a_log_begins(tmp_path: Path, bench: Bench) -> Non
 
 
 @pytest.mark.parametrize("change", range(1, 25))
-async def test_a_power_cut_leaves_a_skip_done_or_not(bench: Bench, change: int) -> None:
-    """A cut at any change of the disk leaves the skip done or undone, done once `skip_to` has returned; records are
-    kept."""
+async def test_skip_to_is_atomic_under_power_cuts(bench: Bench, change: int) -> None:
+    """The skip is durable once `skip_to` has returned, and no record is lost."""
     bench.spec("t")
     backend = SimulatedBackend(seed=change)
     done = False
@@ -84,9 +83,8 @@ async def test_a_power_cut_leaves_a_skip_done_or_not(bench: Bench, change: int) 
         assert store.recovery.clean
 
 
-async def test_what_is_skipped_is_told_as_damaged(backend: Backend, bench: Bench) -> None:
-    """Reads from any offset in the gap fail; records before and after it are served, the next one at the next
-    offset."""
+async def test_skipped_offsets_are_reported_as_damaged(backend: Backend, bench: Bench) -> None:
+    """Reading any offset in the gap fails, and the records before and after it are served."""
     bench.spec("t")
     async with backend.open(bench) as store:
         await put(store, T0, b"aaaa")
@@ -102,7 +100,7 @@ async def test_what_is_skipped_is_told_as_damaged(backend: Backend, bench: Bench
         await store.maintain()
 
 
-async def test_batches_keep_their_offsets_behind_a_gap(backend: Backend, bench: Bench) -> None:
+async def test_batches_keep_their_offsets_after_a_gap(backend: Backend, bench: Bench) -> None:
     """In the `batch` format offsets are record numbers, and a gap has as many as requested."""
     bench.spec("t", format=Format.BATCH)
     async with backend.open(bench) as store:
@@ -117,7 +115,7 @@ async def test_batches_keep_their_offsets_behind_a_gap(backend: Backend, bench: 
         assert await offsets(store, 40) == [40, 41]
 
 
-async def test_producers_are_known_by_what_is_remembered(backend: Backend, bench: Bench) -> None:
+async def test_remember_restores_the_state_of_producers(backend: Backend, bench: Bench) -> None:
     """After `remember`, repeated batches are recognised, even after a restart, and gaps in the sequence are refused."""
     bench.spec("t", format=Format.BATCH)
     first, second, gap = ProducerBatch(7, 0, 0, 3), ProducerBatch(7, 0, 3, 2), ProducerBatch(7, 0, 9, 1)

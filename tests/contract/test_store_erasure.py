@@ -115,7 +115,7 @@ def keep_only_logs(backend: LocalBackend) -> None:
 @pytest.mark.parametrize("gone", [1, 37, 100])
 @pytest.mark.parametrize("is_old", [False, True])
 async def test_deleted_records_are_erased(backend: Backend, format: Format, gone: int, is_old: bool) -> None:
-    """Whether the log is emptied or starts in the middle of a batch, and whether its records were moved before."""
+    """This holds if the log is emptied or trimmed inside a batch, for new records and for older ones."""
     bench = bench_with(format)
     written = [(b"secret" if number < gone else b"public") + b"%0500d" % number for number in range(100)]
     async with backend.open(bench) as store:
@@ -137,8 +137,8 @@ async def test_deleted_records_are_erased(backend: Backend, format: Format, gone
 
 
 @pytest.mark.parametrize("start", [3, 12])
-async def test_a_start_inside_a_frame_deletes_that_frame(backend: Backend, start: int) -> None:
-    """Also if it is the last one. A Kafka consumer's position is such an offset, so it must remain valid."""
+async def test_trimming_inside_a_frame_erases_that_frame(backend: Backend, start: int) -> None:
+    """This includes the last frame. The offset must stay valid, because Kafka consumers have such positions."""
     bench = bench_with(Format.PLAIN)
     kept = [b"public"] if start < 10 else []
     async with backend.open(bench) as store:
@@ -153,7 +153,7 @@ async def test_a_start_inside_a_frame_deletes_that_frame(backend: Backend, start
 
 
 async def test_expired_records_are_erased(backend: Backend) -> None:
-    """Though they were stored together with records that stay."""
+    """This holds although they were committed together with records that stay."""
     bench = bench_with(retention_ms=4 * MINUTE_MS)
     async with backend.open(bench) as store:
         await put(store, bench, [(b"key", b"secret")])
@@ -164,7 +164,7 @@ async def test_expired_records_are_erased(backend: Backend) -> None:
 
 @pytest.mark.parametrize("size", [10, 600 * KIB])
 async def test_dropped_topics_are_erased(backend: Backend, size: int) -> None:
-    """Also where a large record of another topic is in the same commit, and so stays in its object at first."""
+    """This holds even if their commit also has a large record of another topic."""
     bench = bench_with(Format.PLAIN)
     async with backend.open(bench) as store:
         await store.append([append(T0, b"secret"), append(OTHER, b"x" * size)])
@@ -175,9 +175,8 @@ async def test_dropped_topics_are_erased(backend: Backend, size: int) -> None:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-async def test_a_quiet_compacted_topic_forgets_a_deleted_key(backend: Backend, restarts: bool) -> None:
-    """The value goes after `max.compaction.lag.ms`, and the tombstone after `delete.retention.ms`, though nothing more
-    is written; restarts in between do not prolong that."""
+async def test_an_idle_compacted_topic_erases_a_deleted_key(backend: Backend, restarts: bool) -> None:
+    """The value goes after `max.compaction.lag.ms` and the tombstone after `delete.retention.ms`, despite restarts."""
     bench = compacted_bench(max_compaction_lag_ms=10 * MINUTE_MS, delete_retention_ms=4 * HOUR_MS)
     bench.spec("other")
     async with backend.open(bench) as store:
@@ -196,8 +195,8 @@ async def test_a_quiet_compacted_topic_forgets_a_deleted_key(backend: Backend, r
         assert store.bounds(T0).high_watermark == 3
 
 
-async def test_a_trickle_does_not_put_off_compaction(backend: Backend) -> None:
-    """A deleted value goes in time while a few more records arrive every minute."""
+async def test_a_trickle_of_records_does_not_postpone_compaction(backend: Backend) -> None:
+    """A deleted value is erased in time while a record arrives every ten minutes."""
     bench = compacted_bench(max_compaction_lag_ms=2 * HOUR_MS, segment_bytes=1 << 30)
     bench.spec("other")
     async with backend.open(bench) as store:
@@ -210,7 +209,7 @@ async def test_a_trickle_does_not_put_off_compaction(backend: Backend) -> None:
 
 @pytest.mark.parametrize("producer_count", [1, 300])
 async def test_abort_markers_expire(backend: Backend, producer_count: int) -> None:
-    """After 300 aborted transactions little is left, and the next transactions are decided as they should be."""
+    """300 aborted transactions leave almost nothing behind, and the next transaction commits normally."""
     bench = compacted_bench(max_compaction_lag_ms=MINUTE_MS, delete_retention_ms=48 * HOUR_MS)
     bench.spec(TRANSACTIONS_TOPIC)
 
@@ -235,8 +234,8 @@ async def test_abort_markers_expire(backend: Backend, producer_count: int) -> No
         assert (await values(store, bench), store.undecided(T0)) == ([b"public"], {})
 
 
-async def test_compaction_leaves_no_part_of_a_segment_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An object goes as a whole, though only its last extent loses a record and runs are shorter than it is."""
+async def test_compaction_in_a_cluster_replaces_the_whole_object(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old object is deleted, even if only its last extent loses a record and it takes several runs."""
     monkeypatch.setattr(compaction, "RUN_SIZE", 1)
     monkeypatch.setattr(segments, "CLUSTER_EXTENT_SIZE_MAX", 100)
     backend, bench = ClusterBackend(), compacted_bench(max_compaction_lag_ms=HOUR_MS)
@@ -251,8 +250,8 @@ async def test_compaction_leaves_no_part_of_a_segment_behind(monkeypatch: pytest
         assert (holding(backend, b"secret"), await values(store, bench)) == ([], [b"public" * 20, None])
 
 
-async def test_an_idle_cluster_moves_nothing_twice() -> None:
-    """A quiet log has one object however many passes it has seen, and without changes nothing is written."""
+async def test_an_idle_cluster_does_not_rewrite_objects() -> None:
+    """A small log ends up in one object, and without changes nothing more is written."""
     backend, bench = ClusterBackend(), bench_with()
     async with backend.open(bench) as store:
         for _ in range(4):
@@ -270,8 +269,8 @@ async def test_an_idle_cluster_moves_nothing_twice() -> None:
 
 
 @pytest.mark.parametrize("format", list(Format))
-async def test_an_emptied_log_has_no_bytes_at_once(tmp_path: Path, format: Format) -> None:
-    """So a start from the logs alone, even after a crash, brings nothing back and gives no offset twice."""
+async def test_emptying_a_log_erases_its_files_at_once(tmp_path: Path, format: Format) -> None:
+    """A start from the `.log` files alone therefore brings no record back and reuses no offset."""
     backend, bench = SimulatedBackend(1), bench_with(format)
     async with backend.open(bench) as store:
         await put(store, bench, [(b"key", b"secret")])
@@ -284,8 +283,8 @@ async def test_an_emptied_log_has_no_bytes_at_once(tmp_path: Path, format: Forma
 
 
 @pytest.mark.parametrize("has_spare", [False, True])
-async def test_a_clean_stop_erases(tmp_path: Path, has_spare: bool) -> None:
-    """The journal and a small first segment do not wait for the next start."""
+async def test_a_clean_stop_erases_deleted_records(tmp_path: Path, has_spare: bool) -> None:
+    """They are erased from the journal and from a small first segment."""
     backend, bench = LocalBackend(tmp_path), bench_with()
     async with backend.open(bench) as store:
         await put(store, bench, [(b"key", b"secret"), (b"key", b"public")])
@@ -295,7 +294,6 @@ async def test_a_clean_stop_erases(tmp_path: Path, has_spare: bool) -> None:
 
 
 async def test_the_next_start_erases_after_a_crash() -> None:
-    """Nothing was noted for it."""
     backend, bench = SimulatedBackend(1), bench_with()
     async with backend.open(bench) as store:
         await put(store, bench, [(b"key", b"secret"), (b"key", b"public")])
@@ -308,8 +306,10 @@ async def test_the_next_start_erases_after_a_crash() -> None:
         assert (holding(backend, b"secret"), await values(store, bench)) == ([], [b"public"])
 
 
-async def test_a_large_copy_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ten minutes from the first deletion, however many follow; and the index keeps the times of the records."""
+async def test_erasure_waits_ten_minutes_if_it_has_to_copy_much(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The time counts from the first deletion. The copy keeps the timestamps of the records."""
     monkeypatch.setattr(erasure, "LARGE_COPY_SIZE", 100)
     backend, bench = LocalBackend(tmp_path), bench_with(Format.PLAIN)
     async with backend.open(bench) as store:
@@ -329,7 +329,7 @@ async def test_a_large_copy_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize("operation", ["create", "write", "truncate", "rename", "unlink", "sync", "sync_names"])
 async def test_a_failing_call_only_delays_erasure(operation: OperationName) -> None:
-    """Whichever call fails, the store goes on or stops; no live record is lost, and a later attempt succeeds."""
+    """Whichever file operation fails, no live record is lost, and a later attempt succeeds."""
     error = errno.ENOSPC if operation in ("create", "write") else errno.EIO
     for nth in count(1):
         backend, bench = SimulatedBackend(nth), bench_with()
@@ -352,8 +352,8 @@ async def test_a_failing_call_only_delays_erasure(operation: OperationName) -> N
                 assert not store.recovery.damaged_ranges
 
 
-async def test_internal_tables_keep_their_files() -> None:
-    """So a backup of a running broker finds the committed offsets under the name that it has listed."""
+async def test_erasure_does_not_rename_the_files_of_internal_topics() -> None:
+    """A backup of a running broker must find the committed offsets under the name that it has listed."""
     backend, bench = SimulatedBackend(1), bench_with()
     offsets = bench.spec(OFFSETS_TOPIC).partition
     async with backend.open(bench) as store:
@@ -363,8 +363,8 @@ async def test_internal_tables_keep_their_files() -> None:
     assert f"{OFFSETS_TOPIC}.log" in backend.disk.sizes()
 
 
-async def test_a_damaged_segment_is_not_cut(caplog: pytest.LogCaptureFixture) -> None:
-    """Its damage is neither dropped nor given a new checksum, and the log says what is left."""
+async def test_erasure_leaves_a_damaged_segment_alone(caplog: pytest.LogCaptureFixture) -> None:
+    """The damage is neither dropped nor given a new checksum, and the problem is logged."""
     backend, bench = SimulatedBackend(1), bench_with(Format.PLAIN)
     async with backend.open(bench) as store:
         await put(store, bench, [(b"", bytes(996))] * 50)

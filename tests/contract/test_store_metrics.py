@@ -39,7 +39,7 @@ async def test_appends_and_records_are_counted(backend: Backend, bench: Bench) -
         assert done.sync_seconds.count == done.commit_seconds.count == 2
 
 
-async def test_what_is_refused_is_not_counted(backend: Backend, bench: Bench) -> None:
+async def test_refused_appends_are_not_counted(backend: Backend, bench: Bench) -> None:
     """An append to a partition that does not exist changes no counter."""
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -58,7 +58,7 @@ async def test_reads_are_counted(backend: Backend, bench: Bench) -> None:
             assert (store.metrics.reads, store.metrics.cold_reads, store.metrics.read_bytes) == (2, 1, 200)
 
 
-async def test_what_waits_is_told(backend: Backend, bench: Bench) -> None:
+async def test_statistics_show_waiting_appends(backend: Backend, bench: Bench) -> None:
     """Bytes and calls count as waiting from the call until the result, and then no more."""
     bench.spec("t")
     async with backend.open(bench) as store:
@@ -73,8 +73,7 @@ async def test_what_waits_is_told(backend: Backend, bench: Bench) -> None:
         assert store.failure is None
 
 
-async def test_the_opening_is_told(backend: Backend, bench: Bench) -> None:
-    """After a clean close there is nothing to recover."""
+async def test_recovery_is_reported_as_clean_after_a_close(backend: Backend, bench: Bench) -> None:
     bench.spec("t")
     for _ in range(2):
         async with backend.open(bench) as store:

@@ -1,4 +1,4 @@
-"""Retention, claim by claim, for every engine: what is old is deleted, all of it and nothing else."""
+"""Retention deletes all expired records and no others, on every engine."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def dated(*times: int) -> Append:
     return Append(T0, data, (0,), (0,), len(times), max(times))
 
 
-async def test_records_without_a_time_have_the_age_of_their_commit(backend: Backend, bench: Bench) -> None:
-    """They are not from 1970: they stay for as long as others, are found by time, and go when they are old."""
+async def test_records_without_a_timestamp_age_from_their_commit(backend: Backend, bench: Bench) -> None:
+    """Retention and lookups by time do not treat them as from 1970."""
     bench.spec("t", format=Format.BATCH, retention_ms=7 * DAY)
     async with backend.open(bench) as store:
         await store.append([dated(-1)])
@@ -65,10 +65,10 @@ async def trickle(bench: Bench, store: LogStore, count: int, interval_ms: int) -
 
 
 @pytest.mark.parametrize(("retention_ms", "interval_ms"), [(3_000, 500), (7 * DAY, 12 * HOUR)])
-async def test_a_trickle_of_records_goes_piece_by_piece(
+async def test_retention_does_not_wait_for_a_slow_segment_to_fill(
     backend: Backend, bench: Bench, retention_ms: int, interval_ms: int
 ) -> None:
-    """The oldest record need not wait until a segment of a gigabyte is full: it goes when its time has passed twice."""
+    """The oldest record that is left is at most twice as old as `retention.ms`."""
     bench.spec("t", retention_ms=retention_ms)
     async with backend.open(bench) as store:
         stored = await trickle(bench, store, 4 * retention_ms // interval_ms, interval_ms)
@@ -78,8 +78,8 @@ async def test_a_trickle_of_records_goes_piece_by_piece(
         assert ages[start] <= 2 * retention_ms
 
 
-async def test_a_size_is_kept_to_within_a_quarter(backend: Backend, bench: Bench) -> None:
-    """Also where a segment may have a gigabyte; and between two looks at all logs, if there are many records."""
+async def test_retention_bytes_is_exceeded_by_at_most_a_quarter(backend: Backend, bench: Bench) -> None:
+    """This holds although segments may have 1 GiB. Between two retention checks, the excess is at most a half."""
     bench.spec("t", retention_bytes=MIB)
     async with backend.open(bench) as store:
         await store.maintain()
@@ -113,11 +113,8 @@ async def pass_time(bench: Bench, store: LogStore, time_ms: int) -> None:
 
 
 @FORMATS
-async def test_records_survive_a_date_that_is_corrected(backend: Backend, bench: Bench, format: Format) -> None:
-    """A device starts with an old date: when it gets the right one, its records are no older than before.
-
-    Nor are they after a restart, and in the end all of them expire.
-    """
+async def test_setting_the_date_forward_does_not_expire_records(backend: Backend, bench: Bench, format: Format) -> None:
+    """A machine starts with an old date, which is then corrected. Records keep their age, also after a restart."""
     bench.clock.wrong_by_ms = -15 * DAY
     bench.spec("t", format=format, retention_ms=7 * DAY)
     async with backend.open(bench) as store:
@@ -141,7 +138,7 @@ async def test_records_survive_a_date_that_is_corrected(backend: Backend, bench:
 
 @FORMATS
 async def test_records_expire_after_the_date_was_set_back(backend: Backend, bench: Bench, format: Format) -> None:
-    """They were made ten years ahead, but need not wait for ten years; nor do those that come later."""
+    """Records written while the date was ten years ahead expire after the usual time, and so do later ones."""
     bench.clock.wrong_by_ms = 3650 * DAY
     bench.spec("t", format=format, retention_ms=7 * DAY)
     async with backend.open(bench) as store:

@@ -1,4 +1,4 @@
-"""The storage contract for transactions: what readers see of them, and that none of it changes at a restart."""
+"""The storage contract for transactions: what readers see, before and after a restart."""
 
 from __future__ import annotations
 
@@ -70,8 +70,8 @@ def values_of(found: bytes) -> list[str]:
     return values
 
 
-async def test_records_are_seen_when_their_transaction_is_committed(backend: Backend, bench: Bench) -> None:
-    """Readers stop before the oldest undecided transaction, even at records of others, and go on after its end."""
+async def test_records_become_visible_when_their_transaction_commits(backend: Backend, bench: Bench) -> None:
+    """Readers stop at the oldest open transaction, which also holds back the records of other producers."""
     async with backend.open(bench) as store:
         await put(store, data("a"))
         await put(store, part(7, 0, "b", "c"))
@@ -91,8 +91,8 @@ async def test_records_are_seen_when_their_transaction_is_committed(backend: Bac
         assert await seen(store) == ["a", "b", "c", "d", "e"]
 
 
-async def test_aborted_records_are_never_seen(backend: Backend, bench: Bench) -> None:
-    """Nor are markers. Records of others between them are."""
+async def test_aborted_records_and_markers_are_hidden(backend: Backend, bench: Bench) -> None:
+    """The records of other producers between them are visible."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), data("b"), part(8, 0, "c"), part(7, 1, "d"))
         await put(store, marker(7, Role.ABORT))
@@ -107,8 +107,8 @@ async def test_aborted_records_are_never_seen(backend: Backend, bench: Bench) ->
         assert store.aborted(T0, 5, 100) == []
 
 
-async def test_whoever_asks_gets_everything(backend: Backend, bench: Bench) -> None:
-    """With `uncommitted` a read returns all batches as they were sent, and waiting ends with each."""
+async def test_uncommitted_reads_return_every_batch(backend: Backend, bench: Bench) -> None:
+    """An uncommitted wait also ends at a batch of an open transaction."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), marker(7, Role.ABORT), part(7, 1, "b"))
         chunk = await store.read(T0, 0, 1 << 20, uncommitted=True)
@@ -117,8 +117,8 @@ async def test_whoever_asks_gets_everything(backend: Backend, bench: Bench) -> N
         assert not await store.wait_any({T0: 2}, 0)
 
 
-async def test_a_follower_is_woken_by_the_marker(backend: Backend, bench: Bench) -> None:
-    """Not by records that it must not see yet, for it would find nothing and ask again at once."""
+async def test_a_waiting_reader_is_woken_only_when_the_transaction_ends(backend: Backend, bench: Bench) -> None:
+    """If uncommitted records woke it, it would find nothing and ask again at once."""
     async with backend.open(bench) as store:
         follower = asyncio.ensure_future(store.wait_any({T0: 0}, None))
         other = asyncio.ensure_future(store.wait_any({T0: 0}, None, uncommitted=True))
@@ -129,7 +129,7 @@ async def test_a_follower_is_woken_by_the_marker(backend: Backend, bench: Bench)
         assert await follower
 
 
-async def test_the_lag_ends_where_nothing_is_left_to_see(backend: Backend, bench: Bench) -> None:
+async def test_lag_ignores_trailing_markers_and_aborted_records(backend: Backend, bench: Bench) -> None:
     """A reader that has seen the last visible record is not behind, whatever markers and aborted records follow."""
     async with backend.open(bench) as store:
         await put(store, data("a", "b"))
@@ -147,8 +147,8 @@ async def test_the_lag_ends_where_nothing_is_left_to_see(backend: Backend, bench
         assert store.bounds(T0).lag(3) > 0
 
 
-async def test_markers_have_no_sequence_and_may_fence(backend: Backend, bench: Bench) -> None:
-    """After one of the same epoch the sequence goes on; one of a newer epoch shuts the older one out."""
+async def test_a_marker_keeps_the_sequence_unless_it_raises_the_epoch(backend: Backend, bench: Bench) -> None:
+    """A marker with a newer epoch fences the older one, and the sequence restarts at 0."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a", "b"), marker(7, Role.COMMIT))
         assert await refusal(store, part(7, 0, "x")) is OutOfOrderSequence
@@ -163,8 +163,8 @@ async def test_markers_have_no_sequence_and_may_fence(backend: Backend, bench: B
         assert await seen(store) == ["a", "b", "d"]
 
 
-async def test_a_marker_without_a_transaction_ends_nothing(backend: Backend, bench: Bench) -> None:
-    """It is stored, and fences a producer whose first batch is still on its way."""
+async def test_a_marker_without_a_transaction_only_fences_its_producer(backend: Backend, bench: Bench) -> None:
+    """A first batch of an older epoch that arrives later is refused."""
     async with backend.open(bench) as store:
         await put(store, data("a"), marker(7, Role.ABORT, epoch=3), marker(7, Role.ABORT, epoch=3))
         assert await refusal(store, part(7, 0, "x", epoch=2)) is ProducerFenced
@@ -174,8 +174,8 @@ async def test_a_marker_without_a_transaction_ends_nothing(backend: Backend, ben
         assert store.aborted(T0, 0, 100) == []
 
 
-async def test_a_late_marker_ends_nothing(backend: Backend, bench: Bench) -> None:
-    """One that arrives twice has its first place; after the next transaction has begun it is refused."""
+async def test_a_late_marker_does_not_end_the_next_transaction(backend: Backend, bench: Bench) -> None:
+    """A duplicate marker returns its original offset. Once the next transaction has begun, it is refused."""
     async with backend.open(bench) as store:
         late = marker(7, Role.COMMIT, decision=5)
         await put(store, part(7, 0, "a"))
@@ -190,7 +190,7 @@ async def test_a_late_marker_ends_nothing(backend: Backend, bench: Bench) -> Non
         assert await seen(store) == ["a", "c"]
 
 
-async def test_markers_of_several_logs_count_together(backend: Backend, bench: Bench) -> None:
+async def test_markers_in_several_logs_are_atomic(backend: Backend, bench: Bench) -> None:
     """If one of them is refused in an atomic call, the others are undone, and nothing is decided."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), part(7, 0, "b", partition=T1, epoch=1))
@@ -203,8 +203,8 @@ async def test_markers_of_several_logs_count_together(backend: Backend, bench: B
         assert (await seen(store), await seen(store, T1)) == (["a", "c"], ["b"])
 
 
-async def test_a_producer_with_a_transaction_is_never_forgotten(backend: Backend) -> None:
-    """It is listed with the first offset of its transaction, however long it is silent."""
+async def test_a_producer_with_an_open_transaction_never_expires(backend: Backend) -> None:
+    """It is listed with the first offset of its transaction."""
     bench = Bench(Config(retention_check_interval_ms=100))
     bench.spec("t", format=Format.BATCH)
     async with backend.open(bench) as store:
@@ -219,8 +219,8 @@ async def test_a_producer_with_a_transaction_is_never_forgotten(backend: Backend
         assert await seen(store) == ["a", "b"]
 
 
-async def test_what_is_trimmed_is_forgotten(backend: Backend, bench: Bench) -> None:
-    """Aborted transactions go with their records; readers of a log that begins in an undecided one wait there."""
+async def test_trimming_forgets_aborted_transactions_but_not_open_ones(backend: Backend, bench: Bench) -> None:
+    """Readers of a log that now begins inside an open transaction wait at its start."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), marker(7, Role.ABORT), part(7, 1, "b"), part(7, 2, "c"))
         await store.trim(T0, 3)
@@ -231,8 +231,8 @@ async def test_what_is_trimmed_is_forgotten(backend: Backend, bench: Bench) -> N
         assert await seen(store) == ["c"]
 
 
-async def test_a_power_cut_changes_nothing(bench: Bench) -> None:
-    """The journal has what the checkpoint lacks."""
+async def test_transactions_survive_a_power_cut(bench: Bench) -> None:
+    """Open and aborted transactions are recovered from the journal."""
     backend = SimulatedBackend(seed=3)
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), data("b"), marker(7, Role.ABORT), part(8, 0, "c"))
@@ -244,8 +244,8 @@ async def test_a_power_cut_changes_nothing(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("lost", [["checkpoint"], ["checkpoint", "journal.1"]])
-async def test_the_logs_are_enough(bench: Bench, lost: list[str]) -> None:
-    """Without checkpoint and journal the transactions are found in the records."""
+async def test_transactions_are_recovered_from_the_logs_alone(bench: Bench, lost: list[str]) -> None:
+    """This works without the checkpoint, and without the journal too."""
     backend = SimulatedBackend(seed=3)
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"), data("b"), marker(7, Role.ABORT), part(8, 0, "c"))
@@ -261,8 +261,8 @@ async def test_the_logs_are_enough(bench: Bench, lost: list[str]) -> None:
         assert await refusal(store, part(8, 5, "x")) is OutOfOrderSequence
 
 
-async def test_transactions_are_found_behind_a_lost_index() -> None:
-    """The log is read from its first segment, and the others' indexes vouch for them."""
+async def test_transactions_are_recovered_after_the_first_index_is_lost() -> None:
+    """The checkpoint and the journal are lost too, and the later segments still have their indexes."""
     bench = Bench()
     bench.spec("t", format=Format.BATCH, segment_bytes=200)
     bench.spec(TRANSACTIONS_TOPIC)
@@ -286,7 +286,7 @@ def guarded(append: Append, decision: int) -> Append:
 
 @pytest.mark.parametrize("guard", [1, CONTINUES])
 async def test_a_batch_cannot_follow_the_marker_of_its_transaction(backend: Backend, bench: Bench, guard: int) -> None:
-    """It was verified while the marker was on its way. Stored, it would become part of the next transaction."""
+    """Such a batch was checked while the marker was in flight. If stored, it would join the next transaction."""
     async with backend.open(bench) as store:
         await put(store, guarded(part(7, 0, "a"), 1))
         ending = store.append([marker(7, Role.ABORT, decision=1)])
@@ -297,8 +297,8 @@ async def test_a_batch_cannot_follow_the_marker_of_its_transaction(backend: Back
         assert await seen(store) == ["b", "c"]
 
 
-async def test_nothing_else_joins_an_open_transaction(backend: Backend, bench: Bench) -> None:
-    """Neither a later epoch, whose commit would make the old records visible, nor records of no transaction."""
+async def test_an_open_transaction_refuses_other_batches_of_its_producer(backend: Backend, bench: Bench) -> None:
+    """It refuses non-transactional ones, and those of a later epoch, whose commit would reveal the old records."""
     async with backend.open(bench) as store:
         await put(store, part(7, 0, "a"))
         assert await refusal(store, guarded(part(7, 0, "b", epoch=1), CONTINUES)) is InvalidTransactionState

@@ -1,4 +1,4 @@
-"""Appends as producers with transactions, and the coordinator, make them."""
+"""Builds the appends of transactional producers, and the markers of their coordinator."""
 
 from __future__ import annotations
 

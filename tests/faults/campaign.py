@@ -1,4 +1,4 @@
-"""Rounds of load on one growing data directory, each with a violent end.
+"""Rounds of load on one growing data directory, each ended by a kill or a power cut.
 
 After each restart every acknowledged message must be at its offset, each client's order kept, nothing there that was
 not sent, nothing lost that a reader has seen, and the files must consist of frames only.

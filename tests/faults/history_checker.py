@@ -1,4 +1,4 @@
-"""Finds the broken promises in a history of Kafka clients.
+"""Finds violated guarantees in a history of Kafka clients.
 
 Everything is compared with the final contents of the partitions: the offsets that producers got, the messages that
 consumers read at any time, and the offsets from which groups continued. A message without an answer may be there or

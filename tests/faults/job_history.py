@@ -1,4 +1,4 @@
-"""What the clients of one queue did and were told, and a checker that finds the promises of G10 broken in it.
+"""The history of one queue's clients, and a checker that finds violations of G10 in it.
 
 Jobs are known by their values, which are unique. All times are seconds of one monotonic clock.
 """

@@ -90,7 +90,7 @@ def walk(client: LineClient) -> tuple[list[tuple[int, bytes]], list[tuple[int, i
 
 
 @pytest.mark.parametrize("where", ["payload", "length"])
-def test_a_flipped_bit_in_a_log(data_dir: Path, where: str) -> None:
+def test_a_flipped_bit_in_a_log_damages_only_its_range(data_dir: Path, where: str) -> None:
     """Reading the damaged range fails with an error that names the range and the offset after it. Every other message
     is served, the file is unchanged and appends continue after it, and `logmq verify` names the file and the same
     range."""
@@ -116,7 +116,7 @@ def test_a_flipped_bit_in_a_log(data_dir: Path, where: str) -> None:
     assert (finding["file"], finding["first_offset"], finding["next_offset"]) == ("t.log", first, stop)
 
 
-def test_a_reader_of_many_is_told_where_it_stops(data_dir: Path) -> None:
+def test_bulk_reads_stop_at_damage_with_an_error(data_dir: Path) -> None:
     """CONSUME with a count, and FOLLOW, return the good messages before the damage, then the error, and never a wrong
     byte."""
     flip(data_dir / "t.log", 100 * 700 + 50)
@@ -133,8 +133,8 @@ def test_a_reader_of_many_is_told_where_it_stops(data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("place", ["header", "first entry", "last entry"])
-def test_a_flipped_bit_in_an_index(data_dir: Path, place: str) -> None:
-    """The index is rebuilt from its log, and every message is served. Before that `logmq verify` names the file."""
+def test_an_index_with_a_flipped_bit_is_rebuilt(data_dir: Path, place: str) -> None:
+    """Every message is served. Before the broker starts, `logmq verify` names the file."""
     size = (data_dir / "t.index").stat().st_size
     flip(data_dir / "t.index", {"header": 9, "first entry": 32 + 9, "last entry": size - 20}[place])
     assert [finding["file"] for finding in findings(data_dir)] == ["t.index"]
@@ -146,8 +146,7 @@ def test_a_flipped_bit_in_an_index(data_dir: Path, place: str) -> None:
     assert findings(data_dir) == []
 
 
-def test_a_lost_index(data_dir: Path) -> None:
-    """The same holds if the file is missing."""
+def test_a_lost_index_is_rebuilt(data_dir: Path) -> None:
     (data_dir / "t.index").unlink()
     with BrokerProcess(data_dir) as broker, broker.client() as client:
         assert walk(client)[1] == []
@@ -155,7 +154,7 @@ def test_a_lost_index(data_dir: Path) -> None:
     assert findings(data_dir) == []
 
 
-def test_a_flipped_bit_in_the_checkpoint(data_dir: Path) -> None:
+def test_a_checkpoint_with_a_flipped_bit_is_rebuilt(data_dir: Path) -> None:
     """The checkpoint is rebuilt from the indexes: every message is served, and offsets continue where they were."""
     flip(data_dir / "checkpoint", 20)
     assert "checkpoint" in [finding["file"] for finding in findings(data_dir)]
@@ -173,8 +172,8 @@ def journal_record_of(data_dir: Path, payload: bytes) -> int:
     return position
 
 
-def test_flipped_bits_in_the_journal_after_a_crash(crashed_dir: Path) -> None:
-    """The log has the same bytes, and if either copy is good every message is served."""
+def test_a_damaged_payload_in_the_journal_is_served_from_the_log(crashed_dir: Path) -> None:
+    """After a crash, every message is served if the log's copy is intact."""
     flip(crashed_dir / "journal.1", journal_record_of(crashed_dir, PAYLOADS[40]) + 7)
     with BrokerProcess(crashed_dir) as broker, broker.client() as client:
         messages, damaged = walk(client)
@@ -182,7 +181,7 @@ def test_flipped_bits_in_the_journal_after_a_crash(crashed_dir: Path) -> None:
         assert messages == [(100 * number, payload) for number, payload in enumerate(PAYLOADS[:100])]
 
 
-def test_a_flipped_head_of_a_record_in_the_journal(crashed_dir: Path) -> None:
+def test_a_damaged_header_in_the_journal_affects_at_most_its_commit(crashed_dir: Path) -> None:
     """If the journal has lost a commit's description, the commit's range is reported as damaged or served as it was
     sent, never cut off or changed. Later messages are served."""
     flip(crashed_dir / "journal.1", journal_record_of(crashed_dir, PAYLOADS[40]) - 30)
@@ -195,8 +194,8 @@ def test_a_flipped_head_of_a_record_in_the_journal(crashed_dir: Path) -> None:
     assert log_bytes(crashed_dir, "t")[:10_000] == b"".join(b"\x00\x00\x00\x60" + p for p in PAYLOADS[:100])
 
 
-def test_flipped_bits_in_journal_and_log(crashed_dir: Path) -> None:
-    """If neither has the message any more, reading its range fails, and no other."""
+def test_a_message_damaged_in_journal_and_log_is_reported(crashed_dir: Path) -> None:
+    """Reading its range fails, and all other messages are served."""
     flip(crashed_dir / "journal.1", journal_record_of(crashed_dir, PAYLOADS[40]) + 7)
     flip(crashed_dir / "t.log", 100 * 40 + 50)
     spoiled = log_bytes(crashed_dir, "t")
@@ -211,9 +210,8 @@ def test_flipped_bits_in_journal_and_log(crashed_dir: Path) -> None:
     assert log_bytes(crashed_dir, "t") == spoiled
 
 
-def test_a_log_that_was_cut(data_dir: Path) -> None:
-    """If a file is shorter than what was committed, reading the lost range fails, and nothing is ever appended into
-    it."""
+def test_a_truncated_log_reports_the_lost_range(data_dir: Path) -> None:
+    """Reading the lost range fails, and new messages are appended after it."""
     with (data_dir / "t.log").open("rb+") as file:
         file.truncate(100 * 990 + 50)
     assert any(finding["file"] == "t.log" for finding in findings(data_dir))
@@ -226,8 +224,8 @@ def test_a_log_that_was_cut(data_dir: Path) -> None:
         assert messages == [*kept, (100 * COUNT, b"goes on")]
 
 
-def test_many_flips_in_one_log(tmp_path: Path) -> None:
-    """Every flipped bit is in a reported range; no message outside is lost or wrong."""
+def test_every_flipped_bit_in_a_log_is_in_a_reported_range(tmp_path: Path) -> None:
+    """All messages outside these ranges are served unchanged."""
     print(f"seed {SEED}")
     rng = Random(SEED)
     with BrokerProcess(tmp_path / "data") as broker:

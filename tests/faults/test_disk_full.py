@@ -63,7 +63,7 @@ class Stored:
 
 
 @needs_mount
-def test_a_full_disk_costs_nothing_that_was_acknowledged(disk: Path) -> None:
+def test_a_full_disk_loses_no_acknowledged_message(disk: Path) -> None:
     """On a full disk messages are refused and reads continue. Writes work again after deleting something or dropping a
     topic, without a restart, and a restart finds exactly what was acknowledged."""
     stored = Stored()
@@ -95,9 +95,8 @@ def test_a_full_disk_costs_nothing_that_was_acknowledged(disk: Path) -> None:
 
 
 @needs_mount
-def test_what_is_refused_leaves_nothing_behind(disk: Path) -> None:
-    """With pipelined messages of any size to several topics, on a disk that is full now and then, a topic has exactly
-    the messages that were answered with OK, in order, and no part of a refused one."""
+def test_refused_messages_leave_no_bytes_in_the_log(disk: Path) -> None:
+    """While the disk fills up repeatedly, each topic has exactly the pipelined messages that got OK, in order."""
     print(f"seed {SEED}")
     rng = Random(SEED)
     stored = Stored()
@@ -123,8 +122,8 @@ def test_what_is_refused_leaves_nothing_behind(disk: Path) -> None:
 
 
 @needs_mount
-def test_a_crash_on_a_full_disk(disk: Path) -> None:
-    """Without any room the broker starts with everything acknowledged, and takes messages once there is some."""
+def test_the_broker_recovers_from_a_crash_on_a_full_disk(disk: Path) -> None:
+    """It serves all acknowledged messages, and accepts new ones once there is free space."""
     stored = Stored()
     (disk / "filler").write_bytes(bytes(MIB))
     with BrokerProcess(disk / "data") as broker, broker.client() as client:
@@ -142,8 +141,8 @@ def test_a_crash_on_a_full_disk(disk: Path) -> None:
 
 
 @needs_mount
-def test_a_start_with_little_room(disk: Path) -> None:
-    """With a few free pages after a clean stop the broker starts, so that topics can be read and dropped."""
+def test_the_broker_starts_on_an_almost_full_disk(disk: Path) -> None:
+    """With 48 KiB free after a clean stop, it serves its messages and refuses a large new one."""
     stored = Stored()
     with BrokerProcess(disk / "data") as broker, broker.client() as client:
         stored.produce(client, b"t", b"x" * MIB)
@@ -157,9 +156,8 @@ def test_a_start_with_little_room(disk: Path) -> None:
 
 
 @pytest.mark.parametrize("size_max", [300 * KIB, 9 * MIB])
-def test_a_limit_on_the_size_of_files(tmp_path: Path, size_max: int) -> None:
-    """RLIMIT_FSIZE acts like a full disk for single files: for the journal, whose bytes are in the first 8 MiB, or only
-    for a log that has grown beyond the limit. Both behave like a full disk."""
+def test_a_file_size_limit_acts_like_a_full_disk(tmp_path: Path, size_max: int) -> None:
+    """RLIMIT_FSIZE is set so that either the journal or only a large log reaches it."""
     stored = Stored()
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         stored.produce(client, b"t", b"before")

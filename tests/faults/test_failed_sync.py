@@ -83,9 +83,8 @@ def test_a_failed_sync_of_the_journal_stops_the_broker(tmp_path: Path, error: st
     assert code == 0, words
 
 
-def test_everybody_who_waits_is_told(tmp_path: Path) -> None:
-    """If the sync fails while many clients have appends in flight, each gets an error or a closed connection, and none
-    an OK. Followers see none of these messages."""
+def test_a_failed_sync_acknowledges_no_pending_append(tmp_path: Path) -> None:
+    """Each waiting client gets an error or a closed connection. Followers see none of these messages."""
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as follower:
         broker.ask(b"PRODUCE t first")
         assert follower.ask(b"FOLLOW t 0") == b"MESSAGE 0 5 first"
@@ -103,7 +102,7 @@ def test_everybody_who_waits_is_told(tmp_path: Path) -> None:
 
 
 def test_a_failed_sync_of_a_log_stops_the_broker(tmp_path: Path) -> None:
-    """The same holds for a message so large that it is synced in its log's own file."""
+    """The message is so large that it is synced in its log instead of the journal."""
     large = b"x" * (400 * KIB)
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         client.produce(b"t", b"first")
@@ -127,9 +126,8 @@ def test_a_failed_sync_of_the_directory_stops_the_broker(tmp_path: Path) -> None
         assert broker.ask(b"PRODUCE new-topic one")[0] in (b"OK 0", b"OK 7")
 
 
-def test_a_failed_sync_of_the_checkpoint_ends_a_stop_with_an_error(tmp_path: Path) -> None:
-    """If the last checkpoint cannot be synced, the exit code says that the disk has failed; the journal has
-    everything."""
+def test_a_failed_sync_during_shutdown_exits_with_an_error(tmp_path: Path) -> None:
+    """The exit code says that the disk has failed. The next start recovers all messages from the journal."""
     with BrokerProcess(tmp_path / "data") as broker:
         broker.ask(b"PRODUCE t first", b"PRODUCE t second")
         with attached(broker, "fdatasync:error=EIO:when=1", paths=[tmp_path / "data" / "t.log"]):
@@ -157,7 +155,7 @@ def test_a_failed_sync_during_recovery_stops_the_start(tmp_path: Path) -> None:
     expect_messages(tmp_path / "data", "t", payloads, at_least=len(payloads))
 
 
-def test_a_failed_write_that_is_no_full_disk_stops_the_broker(tmp_path: Path) -> None:
+def test_an_io_error_from_a_write_stops_the_broker(tmp_path: Path) -> None:
     """EIO from a write is as bad as from a sync: the contents of the disk are unknown."""
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         client.produce(b"t", b"first")
@@ -168,9 +166,8 @@ def test_a_failed_write_that_is_no_full_disk_stops_the_broker(tmp_path: Path) ->
     expect_messages(tmp_path / "data", "t", [b"first", b"second"], at_least=1)
 
 
-def test_a_write_without_room_refuses_one_message(tmp_path: Path) -> None:
-    """On a full disk, a used-up quota or a limit on file sizes, at the log or the journal, one message is refused
-    without a trace and the next one is stored."""
+def test_a_write_without_disk_space_refuses_only_its_message(tmp_path: Path) -> None:
+    """ENOSPC, EDQUOT or EFBIG from the log or the journal refuses one message, and the next one is stored."""
     stored = [b"first"]
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         client.produce(b"t", b"first")
@@ -186,8 +183,8 @@ def test_a_write_without_room_refuses_one_message(tmp_path: Path) -> None:
     expect_messages(tmp_path / "data", "t", stored, at_least=len(stored))
 
 
-def test_an_interrupted_call_is_made_again(tmp_path: Path) -> None:
-    """EINTR from any call that stores a message goes unnoticed."""
+def test_system_calls_are_retried_after_eintr(tmp_path: Path) -> None:
+    """Every message is stored as usual."""
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         client.produce(b"t", b"first")
         # Of each call five in a row in each thread, so at least fifteen.
@@ -216,9 +213,8 @@ def test_ok_waits_for_the_sync(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("file", ["meta.sqlite-wal", "meta.sqlite"])
-def test_a_failed_sync_of_the_topics_names_stops_the_broker(tmp_path: Path, file: str) -> None:
-    """If the database of topics cannot be synced, in a transaction or a checkpoint, it is unknown whether the change
-    survives. CREATE says so, and the broker stops. What was acknowledged before is still there later."""
+def test_a_failed_sync_of_meta_sqlite_stops_the_broker(tmp_path: Path, file: str) -> None:
+    """CREATE answers UNAVAILABLE, as the change may or may not survive. Topics that were confirmed before survive."""
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         assert client.ask(b"CREATE before") == b"OK"
         with attached(broker, "fdatasync:error=EIO:when=1", paths=[tmp_path / "data" / file]):

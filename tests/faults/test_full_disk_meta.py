@@ -1,5 +1,7 @@
-"""The topics' names on a disk without a free byte: they can be read, altered and dropped, in a process of its own,
-because a mapped file that has no room ends it with SIGBUS."""
+"""On a completely full disk, topics can still be listed, altered and dropped.
+
+Each test runs in a process of its own, because writing to a mapped file on a full disk raises SIGBUS.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.parametrize(("end", "code"), [(STOP, 0), (KILL, -9)], ids=["stop", "kill"])
 def test_topics_can_be_dropped_on_a_full_disk(disk: Path, end: str, code: int) -> None:
-    """After a clean stop and after `kill -9`; only new topics are refused."""
+    """This works after a clean stop and after `kill -9`. Only creating a topic is refused."""
     assert play(disk, OPEN, CREATE, end) == code
     fill(disk / "filler")
     assert play(disk, OPEN, USE, KILL) == -9
@@ -88,7 +90,7 @@ def test_topics_can_be_dropped_on_a_full_disk(disk: Path, end: str, code: int) -
 
 
 def test_topics_can_be_dropped_when_the_disk_fills_up(disk: Path) -> None:
-    """Without a restart."""
+    """This works without a restart."""
     filling = """
     with open(sys.argv[1] + "/filler", "wb", buffering=0) as file:
         for size in (1 << 20, 1024, 1):

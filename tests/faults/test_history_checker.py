@@ -150,26 +150,24 @@ def leave_a_gap_between_members(history: History) -> None:
         (leave_a_gap_between_members, Kind.SKIPPED),
     ],
 )
-def test_an_anomaly_is_found(spoil: Callable[[History], None], kind: Kind) -> None:
-    """Each kind of broken promise is found, and reported as no other kind."""
+def test_each_kind_of_anomaly_is_detected(spoil: Callable[[History], None], kind: Kind) -> None:
+    """It is not reported as any other kind."""
     history = good()
     spoil(history)
     assert {anomaly.kind for anomaly in check(history)} == {kind}
 
 
-def test_a_good_history_has_none() -> None:
-    """Unanswered messages, repeated ones of a producer that may repeat, and aborted ones are no anomalies."""
+def test_a_good_history_has_no_anomalies() -> None:
+    """Unacknowledged and aborted messages are allowed, and so are duplicates of a non-idempotent producer."""
     assert check(good()) == []
 
 
-def test_every_kind_is_found_by_a_test() -> None:
-    """There is a history with each kind of anomaly."""
-    (parameters,) = (mark.args[1] for mark in test_an_anomaly_is_found.pytestmark)  # type: ignore[attr-defined]
+def test_every_kind_of_anomaly_has_a_test() -> None:
+    (parameters,) = (mark.args[1] for mark in test_each_kind_of_anomaly_is_detected.pytestmark)  # type: ignore[attr-defined]
     assert {kind for _, kind in parameters} == set(Kind)
 
 
-def test_what_retention_deleted_is_not_lost() -> None:
-    """Acknowledged messages before the log's start need not be there."""
+def test_messages_deleted_by_retention_do_not_count_as_lost() -> None:
     history = deepcopy(good())
     history.logs[P] = history.logs[P][2:]
     history.log_starts[P] = 2
@@ -197,15 +195,15 @@ def test_after_a_restore_a_reader_continues_where_the_logs_diverge(afterwards: l
 
 
 def test_a_restore_excuses_no_other_loss() -> None:
-    """Neither of a message before the restored point, nor of one that was sent after the restore."""
+    """It is still an anomaly to lose a message from before the restored point, or one sent after the restore."""
     history = History(sent={A: P}, acknowledged={A: 0}, logs={P: []})
     history.roll_back(history.confirmed())
     history.sent[B], history.acknowledged[B] = P, 1
     assert [anomaly.kind for anomaly in check(history)] == [Kind.LOST, Kind.LOST]
 
 
-def test_a_payload_says_which_message_it_is() -> None:
-    """A message can be identified by its bytes; a changed byte, or foreign bytes, are noticed."""
+def test_a_payload_identifies_its_message() -> None:
+    """A changed or foreign payload is detected."""
     for number in range(50):
         message = Message("exact-1", number)
         payload = payload_of(message)

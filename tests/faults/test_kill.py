@@ -50,8 +50,8 @@ def test_kills_lose_nothing_for_clients_that_outlive_them(tmp_path: Path, sync: 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_broker_that_stores_batches_twice_is_found(tmp_path: Path) -> None:
-    """If a broker stores a repeated batch of an idempotent producer, a history shows it."""
+def test_the_checker_detects_a_planted_bug_that_stores_batches_twice(tmp_path: Path) -> None:
+    """The planted bug stores the repeated batches of idempotent producers."""
     planted = tmp_path / "planted"
     planted.mkdir()
     (planted / "sitecustomize.py").write_text(PLANTED)

@@ -53,7 +53,7 @@ def test_power_cuts_on_a_real_file_system_lose_nothing(disk: LoopDisk) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", range(4))
-def test_hundreds_of_power_cuts_on_a_real_file_system(disk: LoopDisk, seed: int) -> None:
+def test_hundreds_of_power_cuts_lose_nothing(disk: LoopDisk, seed: int) -> None:
     """Two hundred cuts on each file system."""
     play(disk.path / "data", seed, 50, PowerCut(disk))
 
@@ -75,7 +75,7 @@ def test_power_cuts_lose_nothing_for_clients_that_outlive_them(disk: LoopDisk, t
     campaign.play(deployment, 1, [cut_power] * 10, [Logs])
 
 
-def test_a_cut_takes_what_was_not_synced(disk: LoopDisk) -> None:
+def test_a_power_cut_loses_unsynced_messages(disk: LoopDisk) -> None:
     """With `sync=never` a power cut loses messages, which shows that the cut is real. What is left is a complete
     prefix, and verifies."""
     flags = ["--sync=never", "--checkpoint-interval-ms=1h"]
@@ -93,8 +93,8 @@ def test_a_cut_takes_what_was_not_synced(disk: LoopDisk) -> None:
     assert code == 0, words
 
 
-def test_a_broker_whose_disk_is_gone_ends(disk: LoopDisk) -> None:
-    """A broker that outlives its disk acknowledges nothing more and exits with 74."""
+def test_the_broker_exits_if_its_disk_disappears(disk: LoopDisk) -> None:
+    """It acknowledges nothing more, and its exit code is 74."""
     with BrokerProcess(disk.path / "data") as broker, broker.client() as client:
         client.produce(b"t", b"before")
         disk.cut()
@@ -107,8 +107,7 @@ def test_a_broker_whose_disk_is_gone_ends(disk: LoopDisk) -> None:
         assert frames_of(log_bytes(disk.path / "data", "t")) == [(0, b"before")]
 
 
-def test_a_disk_that_is_gone_at_the_start_is_told(disk: LoopDisk) -> None:
-    """A start on a dead disk ends with one sentence."""
+def test_starting_on_a_dead_disk_prints_a_one_line_error(disk: LoopDisk) -> None:
     with BrokerProcess(disk.path / "data") as broker:
         broker.ask(b"PRODUCE t before")
         broker.kill()

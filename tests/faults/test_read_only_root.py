@@ -37,7 +37,7 @@ asyncio.run(main())
 
 @needs_mount
 def test_sqlite_needs_no_place_for_temporary_files(tmp_path: Path) -> None:
-    """For large changes it would write some outside the data directory."""
+    """By default, SQLite writes temporary files outside the data directory during large changes."""
     command = [
         "unshare",
         "--mount",

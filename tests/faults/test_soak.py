@@ -26,7 +26,7 @@ def soak(data_dir: Path, duration_s: float, interval_s: float, memory_growth_max
 
 
 @pytest.mark.timeout(120)
-def test_clients_come_and_go(tmp_path: Path) -> None:
+def test_a_short_soak_serves_all_clients_without_leaks(tmp_path: Path) -> None:
     """For ten seconds every kind of client is served, nothing unexpected is logged, and no resource grows without
     bound."""
     soak(tmp_path / "data", 10.0, 0.1, 48 * MIB)
@@ -34,6 +34,6 @@ def test_clients_come_and_go(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_ten_minutes_leave_nothing_behind(tmp_path: Path) -> None:
+def test_a_ten_minute_soak_leaks_no_resources(tmp_path: Path) -> None:
     """After ten minutes the use of memory, descriptors and disk is as it was halfway."""
     soak(tmp_path / "data", 600.0, 1.0, 8 * MIB)

@@ -15,26 +15,26 @@ pytestmark = pytest.mark.timeout(1800)
 
 
 @pytest.mark.alone
-def test_a_single_broker_under_each_kind_of_fault(tmp_path: Path) -> None:
+def test_a_single_broker_survives_each_kind_of_fault(tmp_path: Path) -> None:
     """No client is told anything that contradicts what is stored, and all of them carry on after each fault."""
     play(SingleBroker(tmp_path), 1, faults.IN_THE_SHORT_RUN)
 
 
 @pytest.mark.long
-def test_a_single_broker_under_many_faults(tmp_path: Path) -> None:
-    """The same with every fault twice, so that faults meet what others have left behind."""
+def test_a_single_broker_survives_repeated_faults(tmp_path: Path) -> None:
+    """Every fault occurs twice, so that faults also meet the state that others have left behind."""
     play(SingleBroker(tmp_path), 2, faults.ON_A_SINGLE_BROKER * 2)
 
 
 @pytest.mark.long
 @needs_mount
-def test_a_single_broker_on_a_disk_that_fills_up(tmp_path: Path) -> None:
-    """The same with kills, stops and a full disk."""
+def test_a_single_broker_survives_faults_on_a_full_disk(tmp_path: Path) -> None:
+    """The faults are kills, stops and a disk that fills up."""
     play(BrokerOnSmallDisk(tmp_path), 3, faults.ON_A_SMALL_DISK * 3)
 
 
 @pytest.mark.long
-def test_a_cluster_under_each_fault(tmp_path: Path) -> None:
-    """The same on three brokers, whose leaders move."""
+def test_a_cluster_survives_each_kind_of_fault(tmp_path: Path) -> None:
+    """The cluster has three brokers, whose leaders move."""
     with Etcd(tmp_path / "etcd") as etcd:
         play(Cluster(tmp_path, etcd.address), 4, faults.ON_A_CLUSTER)

@@ -31,5 +31,5 @@ def test_each_message_is_copied_once(tmp_path: Path) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", ["confluent-kafka", "aiokafka", "kafkajs"])
 def test_each_message_is_copied_once_by_every_client(tmp_path: Path, name: str) -> None:
-    """The same with thirty kills for every client library."""
+    """Each client library goes through thirty kills."""
     copy(tmp_path / "data", BY_NAME[name], 1, 30)

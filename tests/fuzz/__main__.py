@@ -1,4 +1,4 @@
-"""`python -m tests.fuzz TARGET`: inputs from a seed, without end or so many; with --atheris guided by coverage.
+"""`python -m tests.fuzz TARGET` fuzzes a parser from a seed, or guided by coverage with --atheris.
 
 Atheris (https://github.com/google/atheris) is not among what `make` installs: `pip install atheris`. What stands behind
 `--` goes to its libFuzzer, such as `-- -max_total_time=600`; new inputs are kept in the directory that --keep names.

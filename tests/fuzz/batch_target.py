@@ -1,4 +1,4 @@
-"""Record batches as a producer sends them: checked as a whole, placed, found again, and their records taken apart."""
+"""The fuzz target for record batches: they are validated, given offsets, found again and split into records."""
 
 from __future__ import annotations
 

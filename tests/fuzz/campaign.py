@@ -1,4 +1,4 @@
-"""Runs a target on inputs from a seed, and holds its memory to what it was."""
+"""Runs a fuzz target on inputs from a seed, and checks that its memory does not grow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP from the first byte of a connection to the broker: each request gets an answer that is no 500."""
+"""The fuzz target for HTTP, from a connection's first byte to the broker: no request may get status 500."""
 
 from __future__ import annotations
 

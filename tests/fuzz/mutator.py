@@ -1,4 +1,4 @@
-"""Inputs from a corpus and a seed: the nth is always the same, whatever came before it."""
+"""Mutates a corpus. The seed and an input's number determine it, whatever inputs came before."""
 
 from __future__ import annotations
 

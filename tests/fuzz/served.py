@@ -1,4 +1,4 @@
-"""A broker in this process for targets that reach behind a parser, and a watch over what it calls unexpected."""
+"""An in-process broker for targets that go beyond a parser, and a check that it logs no unexpected error."""
 
 from __future__ import annotations
 

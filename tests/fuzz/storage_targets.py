@@ -1,4 +1,4 @@
-"""The files of a data directory as recovery reads them: journal, index, checkpoint. Nothing vouches for their bytes."""
+"""Fuzz targets for the files that recovery reads: journal, index and checkpoint."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a fuzz target is: a parser behind one function that takes any bytes.
+"""A fuzz target: a parser behind one function that accepts any bytes.
 
 An input is fine if the parser takes it or refuses it with an error that it documents. Any other exception is a bug, and
 so is memory that grows with the number of inputs.

@@ -1,4 +1,4 @@
-"""THE list of fuzz targets."""
+"""The list of all fuzz targets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each parser on inputs made from its corpus: taken, or refused with an error that it documents; memory stays flat."""
+"""Fuzzes each parser: an input is accepted or refused with a documented error, and memory use stays flat."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ HTTP_COUNT = 800
 
 
 @pytest.mark.parametrize("target", TARGETS.values(), ids=TARGETS)
-def test_no_input_is_too_strange(target: Target) -> None:
-    """Thousands of inputs a parser, the same ones each time."""
+def test_parsers_handle_mutated_inputs(target: Target) -> None:
+    """The inputs are the same in every run."""
     print(run(target, HTTP_COUNT if target.name == "http" else COUNT, seed_of_run()))
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("target", TARGETS.values(), ids=TARGETS)
-def test_a_million_inputs(target: Target) -> None:
-    """A million inputs a parser; its memory stays where it was after the first fifth."""
+def test_parsers_handle_a_million_inputs(target: Target) -> None:
+    """Memory use does not grow after the first fifth of them."""
     print(run(target, 1_000_000, seed_of_run() + 1))
 
 
 @pytest.mark.parametrize("target", TARGETS.values(), ids=TARGETS)
-def test_every_input_of_the_corpus_is_taken(target: Target) -> None:
-    """The corpus is there, small, and in order as it stands."""
+def test_parsers_handle_their_unchanged_corpus(target: Target) -> None:
+    """Each parser has a corpus of less than 100 kB."""
     assert target.corpus(), f"no inputs in {CORPUS / target.name}"
     assert sum(map(len, target.corpus())) < 100_000
     with target.opened() as feed:
@@ -41,8 +41,8 @@ def test_every_input_of_the_corpus_is_taken(target: Target) -> None:
             feed(data)
 
 
-def test_an_input_can_be_had_again() -> None:
-    """The nth input of a seed is always the same, and another seed has others."""
+def test_a_seed_and_a_number_determine_an_input() -> None:
+    """Another seed gives other inputs."""
     target = TARGETS["text"]
     numbers = range(100)
     inputs = [Mutator(target, 1).input(number) for number in numbers]
@@ -50,8 +50,8 @@ def test_an_input_can_be_had_again() -> None:
     assert [Mutator(target, 2).input(number) for number in numbers] != inputs
 
 
-def test_a_parser_that_fails_is_found() -> None:
-    """A parser that cannot bear one byte value is found, with the input and how to have it again."""
+def test_the_fuzzer_detects_a_parser_that_crashes() -> None:
+    """The report has the command that reproduces the input."""
 
     def weak(data: bytes) -> None:
         assert b"\xf7" not in data
@@ -64,8 +64,8 @@ def test_a_parser_that_fails_is_found() -> None:
     assert "tests.fuzz text --seed 1 --first" in "".join(found.value.__notes__)
 
 
-def test_a_parser_that_keeps_memory_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A parser that keeps ten kilobytes for each input is found."""
+def test_the_fuzzer_detects_a_parser_that_leaks_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The planted parser keeps 10 kB for each input."""
     monkeypatch.setattr(campaign, "_REOPENED_EVERY", 2_000)
     kept: list[mmap] = []
     numbers = count()

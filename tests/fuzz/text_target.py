@@ -1,4 +1,4 @@
-"""The parser of the text protocol: whatever is cut wherever, the same requests come out, and little is kept."""
+"""The fuzz target for the text parser: however input is split, it yields the same requests and buffers little."""
 
 from __future__ import annotations
 

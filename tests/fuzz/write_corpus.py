@@ -1,4 +1,4 @@
-"""`python -m tests.fuzz.write_corpus` writes the corpus anew: sound inputs of each kind, made by the encoders.
+"""`python -m tests.fuzz.write_corpus` regenerates the corpus: valid inputs of each kind, made by the encoders.
 
 What a campaign found is added to it by hand, under a name that tells what it was.
 """

@@ -52,7 +52,7 @@ def test_a_stored_backup_is_restored_with_its_producers_queues_and_history(tmp_p
 
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_stored_backup_is_continued(tmp_path: Path, is_lost: bool) -> None:
-    """By the directory that it was made from, or by a restored one."""
+    """Both the original directory and a restored one can continue it."""
     unpack("backup-killed.tar.xz", tmp_path)
     if is_lost:
         shutil.rmtree(tmp_path / "data")

@@ -1,4 +1,4 @@
-"""Scripts for share groups, in the style of playing.py, and what plays them.
+"""Scripts for share groups, in the style of playing.py, and the code that plays them.
 
     produce 5, m join, m fetch 2, m ack 0a 1r, n join, n fetch, offsets
 

@@ -50,29 +50,29 @@ def logmq_port(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 
 
 def test_kafka_answers_as_recorded(kafka_port: int) -> None:
-    """So test_recorded_answers.py compares with the real thing."""
+    """This shows that test_recorded_answers.py compares LogMQ with Kafka's real behaviour."""
     assert dict(zip(SCRIPTS, play_all(SCRIPTS.values(), kafka_port), strict=True)) == recorded_answers()
 
 
 def test_kafkas_share_groups_answer_as_recorded(kafka_port: int) -> None:
-    """The same for the scripts of sharing.py."""
+    """This checks the recording of the scripts in sharing.py."""
     assert play_all_sharing(kafka_port) == recorded_answers(SHARE_RECORDING)
 
 
-def test_share_groups_give_the_same_answers(logmq_port: int) -> None:
-    """With real processes, and locks that take their time to expire."""
+def test_share_groups_answer_like_kafka(logmq_port: int) -> None:
+    """The brokers are real processes, and locks expire in real time."""
     recorded = recorded_answers(SHARE_RECORDING)
     assert play_all_sharing(logmq_port) == {name: expected_of_logmq(name, recorded[name]) for name in recorded}
 
 
-def test_the_scripts_get_the_same_answers(logmq_port: int) -> None:
-    """With real processes, and timeouts that take their time."""
+def test_the_fixed_scripts_get_kafkas_answers(logmq_port: int) -> None:
+    """The brokers are real processes, and timeouts pass in real time."""
     recorded = recorded_answers()
     assert_same_answers(SCRIPTS, [recorded[name] for name in SCRIPTS], logmq_port)
 
 
-def test_random_scripts_get_the_same_answers(kafkas_random_answers: list[list[str]], logmq_port: int) -> None:
-    """Also the records and offsets that readers see along the way and in the end."""
+def test_random_scripts_get_kafkas_answers(kafkas_random_answers: list[list[str]], logmq_port: int) -> None:
+    """This includes the records and offsets that readers see during and after a script."""
     scripts = {f"LOGMQ_SEED={seed}": random_script(seed) for seed in SEEDS}
     assert_same_answers(scripts, kafkas_random_answers, logmq_port)
 

@@ -19,7 +19,7 @@ DISTINCT = list({(script.text, *KAFKA.get(name, ())): name for name, script in S
 
 @pytest.mark.parametrize("name", DISTINCT)
 def test_a_script_gets_kafkas_answers(name: str) -> None:
-    """Only the scripts that are there to show a deliberate difference have one."""
+    """The only differences are in the scripts that demonstrate a deliberate one."""
     with Broker() as broker:
         answers = play(SCRIPTS[name], broker.port, broker.move_time)
     expected = {difference for difference, names in DELIBERATE.items() if name.startswith(names)}
@@ -35,6 +35,6 @@ def test_a_share_group_gives_kafkas_answers(name: str) -> None:
 
 
 def test_the_compatibility_page_lists_the_deliberate_differences() -> None:
-    """Each one that the comparison accepts is on the page, and a script shows it."""
+    """Each difference that the comparison accepts is on the page, and has a script that demonstrates it."""
     assert set(DIFFERENCES) >= set(RECOGNISERS) == set(DELIBERATE)
     assert set(DIFFERENCES) >= {difference for difference, _ in SHARE_DIFFERENCES.values()}

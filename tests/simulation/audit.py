@@ -1,4 +1,4 @@
-"""The audit: everything the logs serve, and every byte of their files, beside the ledger."""
+"""Compares everything that the logs serve, and every byte of their files, with the ledger."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults ordered in advance: the nth call of an operation on some files fails with an errno."""
+"""Scheduled faults: the nth call of an operation on certain files fails with an errno."""
 
 from __future__ import annotations
 

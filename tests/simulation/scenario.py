@@ -1,4 +1,4 @@
-"""What a campaign on one data directory draws from its seed."""
+"""The parameters of a campaign on one data directory, drawn from its seed."""
 
 from __future__ import annotations
 

@@ -15,14 +15,14 @@ run = cache(rot.run)
 
 
 @pytest.mark.parametrize("seed", seeds(100))
-def test_a_flipped_bit_is_never_served_and_nothing_is_lost_in_silence(seed: int) -> None:
+def test_a_flipped_bit_is_never_served_and_nothing_is_lost_silently(seed: int) -> None:
     """G3: after a clean stop, a kill or a power cut, every record is served as it was sent, or reading its exact range
     fails. Nothing else is lost, and appends continue after the damage, never over it."""
     run(seed)
 
 
-def test_the_flips_strike_everywhere() -> None:
-    """Bits flip in files of each kind after each kind of end, and records are damaged by some of them."""
+def test_the_flips_cover_every_kind_of_file_and_shutdown() -> None:
+    """Some of them damage records."""
     outcomes = [run(seed) for seed in range(100)]
     assert len(Counter((outcome.flip.kind, outcome.end) for outcome in outcomes)) == 12
     assert any(outcome.ranges for outcome in outcomes)
@@ -31,7 +31,6 @@ def test_the_flips_strike_everywhere() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("block", range(40))
-def test_ten_thousand_flips(block: int) -> None:
-    """The same for 10,000 flips."""
+def test_ten_thousand_flipped_bits_are_never_served(block: int) -> None:
     for seed in range(block * _BLOCK, (block + 1) * _BLOCK):
         rot.run(seed)

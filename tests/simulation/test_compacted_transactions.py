@@ -151,7 +151,7 @@ BUGS = {
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bugs_are_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """These campaigns would notice if a rule were missing."""
+    """The campaign fails if a rule of compaction is removed."""
     seed, *change = BUGS[bug]
     monkeypatch.setattr(*change)
     with pytest.raises(Violation):

@@ -22,15 +22,14 @@ SHOWING = (4, 5, 17)
 
 @pytest.mark.parametrize("seed", seeds(3, *SHOWING))
 def test_power_cuts_at_any_time_lose_no_key(seed: int) -> None:
-    """Whatever a power cut interrupts: the last record of each key is there, and no deleted key is back."""
+    """The last record of each key survives, and no deleted key comes back."""
     compacted.run(seed)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("block", range(8))
-def test_a_thousand_campaigns(block: int) -> None:
-    """The same for 1,000 seeds."""
+def test_power_cuts_lose_no_key_with_a_thousand_seeds(block: int) -> None:
     for seed in range(125 * block, 125 * (block + 1)):
         compacted.run(seed)
 
@@ -45,7 +44,7 @@ def _ready(seed: int) -> CompactedLog:
     return log
 
 
-def test_a_power_cut_at_each_step_of_a_compaction() -> None:
+def test_compaction_survives_a_power_cut_at_each_step() -> None:
     """Before, during or after any of its changes, the next start finds the old segments or the new ones, `verify` finds
     nothing wrong, and the next compaction finishes the work."""
     step, is_over = 0, False
@@ -66,8 +65,8 @@ def test_a_power_cut_at_each_step_of_a_compaction() -> None:
     assert step > 40
 
 
-def test_a_full_disk_leaves_the_log_as_it_is() -> None:
-    """A compaction that finds no room gives back what it took; with room, it succeeds."""
+def test_compaction_on_a_full_disk_leaves_the_log_unchanged() -> None:
+    """It frees the space that it has used, and succeeds once there is enough."""
     failures = 0
     for room in range(0, 30_000, 2_000):
         log = _ready(seed=2)
@@ -86,8 +85,8 @@ def test_a_full_disk_leaves_the_log_as_it_is() -> None:
     assert 0 < failures < 15
 
 
-def test_a_flipped_bit_is_neither_spread_nor_dropped() -> None:
-    """A log with damage is left as it is, so that reading reports the range, and everything else can be read."""
+def test_compaction_leaves_a_damaged_log_unchanged() -> None:
+    """Reading it reports the same damaged range afterwards."""
     for number in range(10):
         log = _ready(seed=3)
         segment = log.log.segments[number % 3]
@@ -115,7 +114,7 @@ BUGS: dict[str, tuple[int, object, str, Callable[..., None]]] = {
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bugs_are_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """These campaigns would notice if a step were missing."""
+    """The campaign fails if a step of compaction is left out."""
     seed, *change = BUGS[bug]
     monkeypatch.setattr(*change)
     with pytest.raises((Violation, Damaged)):

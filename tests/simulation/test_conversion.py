@@ -101,7 +101,7 @@ async def everything(topics: Topics, store: LogStore) -> Acknowledged:
 
 @pytest.mark.parametrize("sync", ["always", "10ms", "never"])
 async def test_messages_keep_their_offsets_while_more_arrive(tmp_path: Path, sync: str) -> None:
-    """No append is refused, and only files with the topic's name are left."""
+    """No append is refused, and no temporary copy is left behind."""
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path, sync) as (topics, store):
         acknowledged = await filled(topics, store)
@@ -186,7 +186,7 @@ async def test_losing_meta_sqlite_at_any_moment_loses_nothing(tmp_path: Path, st
 
 @pytest.mark.parametrize("suffixes", [(".log", ".index"), (".log",)])
 async def test_a_stale_copy_does_not_replace_the_converted_log(tmp_path: Path, suffixes: tuple[str, ...]) -> None:
-    """A backup that never deletes files still has the copies, long after the switch."""
+    """A backup tool that never deletes files still has the temporary copies long after the conversion."""
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path) as (topics, store):
         acknowledged = await filled(topics, store)
@@ -203,7 +203,7 @@ async def test_a_stale_copy_does_not_replace_the_converted_log(tmp_path: Path, s
 
 
 async def test_verify_reports_a_copy_without_a_topic_and_changes_nothing(tmp_path: Path) -> None:
-    """Otherwise it would say that all is well, although it has not read these records."""
+    """Otherwise it would report success without having read these records."""
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path) as (topics, store):
         await filled(topics, store)
@@ -217,7 +217,7 @@ async def test_verify_reports_a_copy_without_a_topic_and_changes_nothing(tmp_pat
 async def test_what_retention_deletes_during_the_switch_stays_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Retention does not wait at the gate, so it can trim a plain log after its last records were copied."""
+    """Retention is not paused for the switch, so it can trim a plain log after its last records were copied."""
     async with opened(SimulatedDisk(Random(1)), tmp_path) as (topics, store):
         await filled(topics, store)
         copy_logs, end = switching.copy_logs, store.bounds(PARTITIONS[1]).high_watermark
@@ -231,8 +231,7 @@ async def test_what_retention_deletes_during_the_switch_stays_deleted(
         assert store.bounds(PARTITIONS[1]).log_start_offset == end
 
 
-async def test_a_restart_resumes_without_being_asked(tmp_path: Path) -> None:
-    """The request need not be repeated."""
+async def test_a_conversion_resumes_by_itself_after_a_restart(tmp_path: Path) -> None:
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path) as (topics, store):
         acknowledged = await filled(topics, store)
@@ -245,7 +244,7 @@ async def test_a_restart_resumes_without_being_asked(tmp_path: Path) -> None:
         assert await everything(topics, store) == acknowledged
 
 
-async def test_a_copy_that_was_damaged_meanwhile_is_made_again(tmp_path: Path) -> None:
+async def test_a_damaged_temporary_copy_is_made_again(tmp_path: Path) -> None:
     """Continuing it would replace good records by bad ones."""
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path) as (topics, store):
@@ -281,7 +280,7 @@ async def test_a_conversion_that_fails_leaves_the_topic_as_it_was(tmp_path: Path
 
 
 async def test_a_topic_can_be_dropped_during_its_conversion(tmp_path: Path) -> None:
-    """Its copy goes with it."""
+    """The temporary copy is deleted too."""
     disk = SimulatedDisk(Random(1))
     async with opened(disk, tmp_path) as (topics, store):
         await filled(topics, store)
@@ -369,13 +368,13 @@ async def convert_in_a_cluster(seed: int) -> None:
 
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 150), marks=pytest.mark.long)])
 def test_each_leader_converts_its_partitions(seeds: range) -> None:
-    """Nothing acknowledged is lost or moved, also if a broker dies or joins meanwhile."""
+    """No acknowledged message is lost or moved, even if a broker dies or joins meanwhile."""
     for seed in seeds:
         print(f"seed {seed}")
         run(convert_in_a_cluster(seed))
 
 
-def test_a_cluster_with_an_earlier_version_converts_nothing() -> None:
+def test_conversion_is_refused_while_the_cluster_has_an_older_broker() -> None:
     """That broker would continue to append to the replaced logs."""
 
     async def refuse() -> None:

@@ -44,8 +44,7 @@ def outcomes(scenario: Callable[[SimulatedDisk], object], name: str = "f") -> li
 # -- content -----------------------------------------------------------------------------------------------------
 
 
-def test_what_is_synced_with_its_name_survives_every_cut() -> None:
-    """Synced content under a synced name is there after a cut, whatever the seed."""
+def test_synced_content_with_a_synced_name_survives_every_cut() -> None:
     content = Random(0).randbytes(3 * PAGE_SIZE + 100)
     assert set(outcomes(lambda disk: synced(disk, "f", content))) == {content}
 
@@ -100,7 +99,7 @@ def test_a_page_may_be_torn_between_sectors_but_never_within_one() -> None:
     assert 0 < torn < len(SEEDS) / 2
 
 
-def test_a_page_written_twice_may_be_left_in_the_state_in_between() -> None:
+def test_a_page_written_twice_may_keep_only_the_first_write() -> None:
     """The kernel may write a page back at any time, so a cut can leave what only the first of two writes made."""
 
     def write_twice(disk: SimulatedDisk) -> None:
@@ -111,8 +110,8 @@ def test_a_page_written_twice_may_be_left_in_the_state_in_between() -> None:
     assert PAGE_B in outcomes(write_twice)
 
 
-def test_an_unsynced_tail_is_gone_or_full_of_zeros_or_there() -> None:
-    """An unsynced append leaves the old size, a zero-filled tail, or its bytes, and never other bytes."""
+def test_an_unsynced_append_may_be_lost_zeroed_or_kept() -> None:
+    """A cut never leaves any other bytes."""
 
     def append(disk: SimulatedDisk) -> None:
         synced(disk, "f", PAGE_A).write_at(PAGE_SIZE, [PAGE_B])
@@ -125,14 +124,14 @@ def test_an_unsynced_tail_is_gone_or_full_of_zeros_or_there() -> None:
         assert set(content[PAGE_SIZE:]) <= set(b"b\0")
 
 
-def test_a_growing_file_may_be_cut_at_any_size_between() -> None:
-    """A part of an unsynced append may be left, even with a size at which no write ended."""
+def test_an_unsynced_append_may_survive_in_part() -> None:
+    """The file may end at a size at which no write ended."""
     found = outcomes(lambda disk: synced(disk, "f", PAGE_A).write_at(PAGE_SIZE, [PAGE_B * 3]))
     sizes = {len(content) for content in found if content is not None}
     assert {PAGE_SIZE, 4 * PAGE_SIZE} < sizes
 
 
-def test_an_unsynced_truncation_survives_or_not() -> None:
+def test_an_unsynced_truncation_may_be_lost() -> None:
     """A file cut short without a sync has its old or its new size after a power cut."""
     found = outcomes(lambda disk: synced(disk, "f", PAGE_A * 2).truncate(PAGE_SIZE))
     assert set(found) == {PAGE_A, PAGE_A * 2}
@@ -146,8 +145,8 @@ def test_a_truncation_that_is_lost_may_have_zeroed_the_rest_of_its_page() -> Non
 
 
 @pytest.mark.parametrize("size", [100, PAGE_SIZE])
-def test_what_a_truncation_cut_off_does_not_come_back_when_the_file_grows_again(size: int) -> None:
-    """Grown after a cut, a file shows zeros there, before and after a sync and a power cut."""
+def test_truncated_bytes_do_not_return_when_the_file_grows(size: int) -> None:
+    """They read as zeros, before and after a sync and a power cut."""
     for seed in SEEDS:
         disk = new_disk(seed)
         file = synced(disk, "f", PAGE_A * 3)
@@ -159,8 +158,8 @@ def test_what_a_truncation_cut_off_does_not_come_back_when_the_file_grows_again(
         assert disk.crash().content("f") == expected
 
 
-def test_a_lost_write_behind_a_truncation_that_survived_leaves_zeros() -> None:
-    """A file cut and appended to without a sync never mixes what was cut off into its new size."""
+def test_a_lost_append_after_a_truncation_leaves_zeros() -> None:
+    """If the truncation survives the cut, the truncated bytes never reappear."""
 
     def cut_and_append(disk: SimulatedDisk) -> None:
         file = synced(disk, "f", PAGE_A * 3)
@@ -176,7 +175,7 @@ def test_a_lost_write_behind_a_truncation_that_survived_leaves_zeros() -> None:
             assert b"a" not in content[PAGE_SIZE:]
 
 
-def test_zeros_written_where_there_are_zeros_store_nothing() -> None:
+def test_preallocated_zeros_take_no_memory() -> None:
     """Preallocating 8 MiB keeps no page in memory, and its size is durable like any other."""
     disk = new_disk()
     file = disk.create("journal")
@@ -191,8 +190,8 @@ def test_zeros_written_where_there_are_zeros_store_nothing() -> None:
     assert content.strip(b"\0") == b"record"
 
 
-def test_zeros_written_over_data_are_writes_like_any_other() -> None:
-    """A page zeroed without a sync may come back."""
+def test_unsynced_zeros_over_data_may_be_lost() -> None:
+    """The old content of the page may come back."""
     found = outcomes(lambda disk: synced(disk, "f", PAGE_A * 2).write_at(0, [bytes(2 * PAGE_SIZE)]))
     assert {PAGE_A * 2, bytes(2 * PAGE_SIZE), PAGE_A + bytes(PAGE_SIZE)} <= set(found)
 
@@ -211,8 +210,8 @@ def test_a_synced_file_whose_name_was_not_synced_may_be_gone() -> None:
     assert set(outcomes(forget_the_directory)) == {None, PAGE_A}
 
 
-def test_a_synced_name_says_nothing_of_the_content() -> None:
-    """Syncing names does not make content durable: the file may be empty."""
+def test_syncing_a_name_does_not_sync_the_content() -> None:
+    """After a cut, the file may be empty or full of zeros."""
 
     def forget_the_file(disk: SimulatedDisk) -> None:
         disk.create("f").write_at(0, [PAGE_A])
@@ -249,8 +248,7 @@ def test_renaming_a_file_that_was_not_synced_may_leave_an_empty_one() -> None:
     assert PAGE_A not in found
 
 
-def test_names_can_be_left_to_the_next_sync_of_a_file() -> None:
-    """After `sync_names_later` they are durable together with any file."""
+def test_sync_names_later_takes_effect_with_the_next_sync_of_any_file() -> None:
 
     def create(disk: SimulatedDisk) -> None:
         synced(disk, "g", PAGE_B)
@@ -282,7 +280,7 @@ def test_an_unlinked_name_may_come_back() -> None:
     assert set(outcomes(unlink_and_sync)) == {None}
 
 
-def test_a_name_goes_through_its_states_in_order() -> None:
+def test_operations_on_one_name_survive_in_order() -> None:
     """A name that is created again after a rename refers to the new file only if the rename survived."""
     for seed in SEEDS:
         disk = new_disk(seed)
@@ -297,7 +295,7 @@ def test_a_name_goes_through_its_states_in_order() -> None:
         )
 
 
-def test_operations_on_different_names_survive_in_any_mixture() -> None:
+def test_operations_on_different_names_survive_independently() -> None:
     """Of two files created one after another, either may survive without the other."""
     left = set()
     for seed in SEEDS:
@@ -328,8 +326,8 @@ def call(disk: SimulatedDisk, file: File, operation: OperationName) -> object:
 
 
 @pytest.mark.parametrize("operation", ["open", "create", "read", "write", "truncate", "rename", "unlink"])
-def test_an_ordered_failure_strikes_once_and_changes_nothing(operation: OperationName) -> None:
-    """The call raises OSError with that errno and has no effect, and the same call works afterwards."""
+def test_an_injected_failure_happens_once_and_has_no_effect(operation: OperationName) -> None:
+    """The call raises OSError with the given errno, and works when it is repeated."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     disk.fail(operation, 1, errno.EIO)
@@ -341,7 +339,7 @@ def test_an_ordered_failure_strikes_once_and_changes_nothing(operation: Operatio
     call(disk, file, operation)
 
 
-def test_the_nth_call_on_matching_names_fails_and_as_many_more_as_ordered() -> None:
+def test_fail_selects_calls_by_number_count_and_file_name() -> None:
     """Only calls after `fail` are counted, on files whose names match the pattern."""
     disk = new_disk()
     log, journal = disk.create("t.log"), disk.create("journal.1")
@@ -357,7 +355,7 @@ def test_the_nth_call_on_matching_names_fails_and_as_many_more_as_ordered() -> N
     assert failed == [False, True, True, False, False]
 
 
-def test_a_failure_that_makes_no_sense_is_refused() -> None:
+def test_fail_rejects_invalid_arguments() -> None:
     """Only a write or a sync can fail in part, and calls are counted from 1."""
     disk = new_disk()
     with pytest.raises(ValueError, match="as a whole"):
@@ -394,8 +392,8 @@ def test_a_failed_sync_loses_its_pages_though_they_stay_visible() -> None:
     assert disk.crash().content("f") == PAGE_A
 
 
-def test_forgetting_the_cache_shows_what_is_on_the_disk() -> None:
-    """`forget_cached` drops clean pages, as those of a failed sync are, and keeps dirty ones."""
+def test_dropping_the_cache_reveals_what_a_failed_sync_lost() -> None:
+    """`forget_cached` drops clean pages, which include those of a failed sync, and keeps dirty ones."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A * 2)
     file.write_at(0, [PAGE_B])
@@ -421,8 +419,8 @@ def test_a_page_written_again_after_a_failed_sync_is_dirty_again() -> None:
     assert disk.crash().content("f") == b"bc" + PAGE_A[2:]
 
 
-def test_the_size_outlives_a_failed_sync_and_its_bytes_do_not() -> None:
-    """Growth after a failed sync and one that seems to work leaves a tail full of zeros."""
+def test_a_failed_sync_of_an_append_keeps_the_size_but_loses_the_bytes() -> None:
+    """After a second, successful sync and a cut, the file ends with zeros."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     file.write_at(PAGE_SIZE, [PAGE_B])
@@ -462,8 +460,8 @@ def test_a_failed_sync_of_names_loses_what_was_pending() -> None:
     assert set(disk.crash().sizes()) == {"g"}
 
 
-def test_a_full_disk_takes_what_fits_and_works_again_once_there_is_room() -> None:
-    """A write beyond the capacity leaves a part and raises ENOSPC; overwriting needs no room; freeing gives it back."""
+def test_a_full_disk_writes_what_fits_and_recovers_when_space_is_freed() -> None:
+    """A write beyond the capacity is stored in part and raises ENOSPC. Overwriting needs no space."""
     disk = SimulatedDisk(Random(1), capacity=10)
     file, other = disk.create("f"), disk.create("g")
     other.write_at(0, [b"1234"])
@@ -496,7 +494,7 @@ def test_a_write_beyond_the_end_of_a_full_disk_leaves_the_file_alone() -> None:
 
 
 def test_after_a_cut_everything_raises_until_the_disk_is_started_again() -> None:
-    """The nth change raises PowerCut, so does every later call, and the old files are dead after `crash` as well."""
+    """The nth change and every later call raise PowerCut. Old handles stay dead after `crash`."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     disk.cut_after(2)
@@ -513,8 +511,8 @@ def test_after_a_cut_everything_raises_until_the_disk_is_started_again() -> None
     assert revived.open("f").read_at(0, 1) == b"a"
 
 
-def test_reads_are_no_changes() -> None:
-    """Only operations that change the disk, or what is durable on it, count for a cut."""
+def test_reads_do_not_count_towards_a_scheduled_cut() -> None:
+    """Only operations that change the disk or make something durable count."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     assert disk.operations == 4  # create, write, sync, sync_names
@@ -528,8 +526,7 @@ def test_reads_are_no_changes() -> None:
 
 
 @pytest.mark.parametrize("operation", ["create", "write", "truncate", "sync", "rename", "unlink", "sync_names"])
-def test_a_cut_may_come_before_or_after_the_effect(operation: OperationName) -> None:
-    """An operation interrupted by a cut may have happened or not."""
+def test_an_operation_interrupted_by_a_cut_may_or_may_not_take_effect(operation: OperationName) -> None:
     seen: set[str] = set()
     for seed in SEEDS:
         disk = new_disk(seed)
@@ -558,7 +555,7 @@ def test_a_sync_interrupted_by_a_cut_may_have_been_carried_out() -> None:
     assert len(SEEDS) / 2 < kept < len(SEEDS)
 
 
-def test_a_write_interrupted_by_a_cut_may_be_there_in_part() -> None:
+def test_a_write_interrupted_by_a_cut_may_survive_in_part() -> None:
     """Any number of bytes of a write within a page may have been written."""
     found = set()
     for seed in SEEDS:
@@ -571,8 +568,7 @@ def test_a_write_interrupted_by_a_cut_may_be_there_in_part() -> None:
     assert found == {b"....", b"1...", b"12..", b"123.", b"1234"}
 
 
-def test_one_cut_can_be_looked_at_many_times() -> None:
-    """Calling `crash` again gives another outcome, independent of the others."""
+def test_each_call_of_crash_gives_an_independent_outcome() -> None:
     disk = new_disk()
     synced(disk, "f", PAGE_A).write_at(0, [PAGE_B])
     revived = [disk.crash() for _ in range(50)]
@@ -600,8 +596,8 @@ def test_a_killed_process_loses_nothing_and_syncs_nothing() -> None:
     assert {None, b"", PAGE_B} <= contents
 
 
-def test_a_process_killed_within_a_call_leaves_what_it_had_done() -> None:
-    """`kill_after` stops a process before, during or after a write; the machine continues with the result."""
+def test_a_process_killed_during_a_write_leaves_a_prefix_of_it() -> None:
+    """`kill_after` stops the process before, during or after the write."""
     found = set()
     for seed in SEEDS:
         disk = new_disk(seed)
@@ -645,8 +641,8 @@ def test_a_bit_can_flip_in_bytes_that_are_not_synced_yet() -> None:
     assert disk.crash().content("f") == expected
 
 
-def test_a_bit_flips_under_a_dirty_page_too() -> None:
-    """A flipped bit in a page with unsynced bytes is also visible if those bytes are lost."""
+def test_a_bit_flipped_in_a_dirty_page_also_damages_the_durable_page() -> None:
+    """The damage stays visible if the unsynced bytes are lost."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     file.write_at(0, [PAGE_B])
@@ -658,8 +654,8 @@ def test_a_bit_flips_under_a_dirty_page_too() -> None:
     assert disk.crash().content("f") == b"`" + PAGE_A[1:]
 
 
-def test_cached_reads_miss_now_and_then_and_alter_no_cut() -> None:
-    """`read_cached_at` returns None at the disk's rate, and reads do not influence a cut."""
+def test_cached_reads_sometimes_miss_and_do_not_affect_a_cut() -> None:
+    """`read_cached_at` returns None at the disk's `cache_miss_rate`."""
     results = []
     for reads in (0, 100):
         disk = SimulatedDisk(Random(7), cache_miss_rate=0.5)
@@ -671,8 +667,8 @@ def test_cached_reads_miss_now_and_then_and_alter_no_cut() -> None:
     assert results[0] == results[1]
 
 
-def test_counters_and_trace_tell_what_was_done() -> None:
-    """Syncs are counted by file name, calls by operation, and the story names each change, fault and cut."""
+def test_counters_and_trace_record_the_operations() -> None:
+    """Syncs are counted by file and calls by operation. The trace lists each change, fault and cut."""
     disk = new_disk()
     file = synced(disk, "f", PAGE_A)
     file.sync()
@@ -760,7 +756,7 @@ def test_reads_always_show_the_last_write(seed: int) -> None:
         assert file.size() == len(expected)
 
 
-def test_a_cut_leaves_nothing_that_was_never_there() -> None:
+def test_a_cut_never_invents_content() -> None:
     """After a cut at any moment, a file consists of sectors that it had since its last sync."""
     for seed in range(300):
         history = History(seed)

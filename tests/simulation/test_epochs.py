@@ -1,4 +1,4 @@
-"""Which starts count as a loss of data, and what clients from before one are told (decision 18)."""
+"""Which starts count as a loss of data, and what clients from before the loss are told (decision 18)."""
 
 from __future__ import annotations
 
@@ -86,10 +86,10 @@ def snapshot_rolled_back_and_seal_deleted(data: Path, copy: Path) -> None:
         snapshot_rolled_back_and_seal_deleted,
     ],
 )
-async def test_every_way_back_to_a_copy_ends_the_lost_epochs_at_the_copy(
+async def test_returning_to_a_copy_ends_the_lost_epochs_where_the_copy_ends(
     data: Path, clock: TickingClock, go_back: Callable[[Path, Path], None]
 ) -> None:
-    """All but a snapshot also count as a loss, and a topic that is created afterwards has a new id."""
+    """Every method except a snapshot is also recognised as a loss. A topic created afterwards gets a new id."""
     async with started(data, clock) as client:
         await client.put("orders", 5)
         copied = client.broker.epochs.current
@@ -109,8 +109,8 @@ async def test_every_way_back_to_a_copy_ends_the_lost_epochs_at_the_copy(
             assert (await client.broker.topics.create(f"salaries-{is_first}", format=Format.BATCH)).id > invoices.id
 
 
-async def test_a_restart_is_no_loss_and_ends_each_epoch_where_it_was(data: Path, clock: TickingClock) -> None:
-    """Batches are marked with their epoch, and a request with an earlier one is told to look again."""
+async def test_a_restart_begins_a_new_epoch_without_a_loss(data: Path, clock: TickingClock) -> None:
+    """Batches are marked with their epoch, and a request with an earlier epoch gets FENCED_LEADER_EPOCH."""
     epochs = []
     for count in (5, 0, 10):
         async with started(data, clock) as client:
@@ -125,8 +125,8 @@ async def test_a_restart_is_no_loss_and_ends_each_epoch_where_it_was(data: Path,
         assert await end_of(client, epochs[0], current=epochs[-1]) is ErrorCode.fenced_leader_epoch
 
 
-async def test_without_syncs_only_a_clean_stop_rules_out_a_loss(data: Path, clock: TickingClock) -> None:
-    """A power cut may leave files that look as if the broker had stopped cleanly, a little earlier."""
+async def test_with_sync_never_any_unclean_stop_counts_as_a_loss(data: Path, clock: TickingClock) -> None:
+    """A power cut may leave files that look like those of an earlier, clean stop."""
     async with started(data, clock, sync=SYNC_NEVER) as client:
         await client.put("orders", 5)
     async with started(data, clock, sync=SYNC_NEVER) as client:
@@ -141,7 +141,7 @@ async def test_without_syncs_only_a_clean_stop_rules_out_a_loss(data: Path, cloc
         assert await end_of(client, epoch) == 5
 
 
-async def test_an_upgrade_is_no_loss(data: Path, clock: TickingClock) -> None:
+async def test_an_upgrade_does_not_count_as_a_loss(data: Path, clock: TickingClock) -> None:
     """Earlier versions marked everything with epoch 0."""
     async with started(data, clock) as client:
         await client.put("orders", 5)
@@ -154,7 +154,7 @@ async def test_an_upgrade_is_no_loss(data: Path, clock: TickingClock) -> None:
         assert await end_of(client, 0) == 5
 
 
-async def test_a_start_from_the_logs_alone_sends_no_reader_back(data: Path, clock: TickingClock) -> None:
+async def test_a_start_from_the_logs_alone_does_not_rewind_readers(data: Path, clock: TickingClock) -> None:
     async with started(data, clock) as client:
         await client.put("orders", 5)
         epoch = client.broker.epochs.current
@@ -167,8 +167,8 @@ async def test_a_start_from_the_logs_alone_sends_no_reader_back(data: Path, cloc
 # -- what is left of the lost time -------------------------------------------------------------------------------------
 
 
-async def test_a_committed_offset_beyond_the_log_is_moved_back_for_good(data: Path, clock: TickingClock) -> None:
-    """The log has lost its tail, but the log of offsets has not."""
+async def test_a_committed_offset_beyond_the_log_is_moved_back_permanently(data: Path, clock: TickingClock) -> None:
+    """The topic has lost its newest records, but `__consumer_offsets` has not."""
     async with started(data, clock) as client:
         await client.put("orders", 5)
     older = files_of(data)
@@ -184,8 +184,8 @@ async def test_a_committed_offset_beyond_the_log_is_moved_back_for_good(data: Pa
             await client.put("orders", 30)
 
 
-async def test_a_forgotten_member_cannot_commit_as_a_non_member_until_it_had_time_to_join(data: Path) -> None:
-    """aiokafka tries that with its position from before the restore. Administrators are not held up."""
+async def test_a_forgotten_member_cannot_commit_as_a_non_member_right_away(data: Path) -> None:
+    """aiokafka tries this with its position from before the restore. Administrators can still commit."""
     offset = {"partition_index": 0, "committed_offset": 15, "committed_metadata": ""}
 
     async def commit(member_id: str, generation: int) -> ErrorCode:
@@ -202,7 +202,8 @@ async def test_a_forgotten_member_cannot_commit_as_a_non_member_until_it_had_tim
         assert await commit("", -1) is ErrorCode.none
 
 
-async def test_a_lost_topic_is_told_from_a_deleted_one(data: Path, clock: TickingClock) -> None:
+async def test_a_lost_topic_is_distinguished_from_a_deleted_one(data: Path, clock: TickingClock) -> None:
+    """A client from before the loss is told that the log ends at 0. Any other is told that the topic is unknown."""
     async with started(data, clock) as client:
         before = client.broker.epochs.current
     (data / "seal").unlink()
@@ -212,7 +213,7 @@ async def test_a_lost_topic_is_told_from_a_deleted_one(data: Path, clock: Tickin
 
 
 @pytest.mark.parametrize(("change", "is_kept"), [(0, True), (1, False), (None, False)])
-async def test_only_a_plausible_epoch_of_a_committed_offset_is_passed_on(
+async def test_an_implausible_leader_epoch_of_a_committed_offset_is_dropped(
     data: Path, clock: TickingClock, change: int | None, is_kept: bool
 ) -> None:
     """Epoch 0 would send the group's next consumer back to the start, and a future one would make it wait."""

@@ -94,8 +94,8 @@ def run(seed: int) -> Counter[str]:
 
 
 @pytest.mark.parametrize("block", more_at_length(1, 100))
-def test_campaigns_lose_nothing(block: int) -> None:
-    """In any sync mode, whatever is interrupted: all that was acknowledged is served, and nothing deleted is back."""
+def test_interrupted_erasure_loses_nothing(block: int) -> None:
+    """In every sync mode, acknowledged records are served, and deleted ones do not come back."""
     reached = sum([run(seed) for seed in range(10 * block, 10 * block + 10)], Counter[str]())
     assert reached["cuts"]
     assert reached["erasures"]
@@ -144,14 +144,14 @@ def sweep(mode: SyncMode, *, has_spare: bool) -> int:
 
 
 @pytest.mark.parametrize(("mode", "has_spare"), [("always", False), ("interval", True)])
-def test_a_power_cut_at_each_step(mode: SyncMode, has_spare: bool) -> None:
+def test_erasure_survives_a_power_cut_at_each_step(mode: SyncMode, has_spare: bool) -> None:
     """`verify` misses no record, the live records are served, and the next erasure finishes the work."""
     with LIMITS.in_force():
         assert sweep(mode, has_spare=has_spare) > 30
 
 
 def test_the_logs_alone_are_enough_at_each_step() -> None:
-    """If all other files are lost after a crash, deleted records may be back, but no live one is gone or moved."""
+    """If all other files are lost after a crash, deleted records may return, but no live one is lost or moved."""
     with LIMITS.in_force():
         for step in range(1, 45):
             machine = _trimmed("always", has_spare=False)
@@ -169,7 +169,7 @@ def test_the_logs_alone_are_enough_at_each_step() -> None:
 
 @pytest.mark.parametrize("start", [604, 605])
 @pytest.mark.parametrize("older", [False, True])
-def test_the_journal_of_a_cut_segment_does_not_hide_its_successor(start: int, older: bool) -> None:
+def test_journal_entries_of_an_erased_segment_do_not_hide_its_replacement(start: int, older: bool) -> None:
     """The journal has commits under the old segment's name, and the checkpoint is lost or as old as that journal."""
     with LIMITS.in_force():
         machine = Machine(T0)
@@ -190,8 +190,8 @@ def test_the_journal_of_a_cut_segment_does_not_hide_its_successor(start: int, ol
         assert older or not machine.session.report.missing
 
 
-def test_removing_the_old_segment_too_early_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These tests would notice if the new name were not durable before the old one goes."""
+def test_a_planted_bug_that_removes_the_old_segment_too_early_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new segment's name must be durable before the old one is removed."""
     monkeypatch.setattr(replacement.Replacement, "has_new_name", False)
     with LIMITS.in_force(), pytest.raises((Violation, AssertionError)):
         sweep("always", has_spare=False)

@@ -140,14 +140,13 @@ def test_nothing_acknowledged_is_lost_when_a_call_fails_with_eio(operation: Oper
     assert fail_each(operation, errno.EIO, seed=6)
 
 
-def test_half_a_write_that_fails_leaves_nothing_behind() -> None:
-    """G2: no byte of a write that fails in the middle is ever served."""
+def test_a_partly_failed_write_is_never_served() -> None:
+    """G2: no byte of such a write is returned to a reader."""
     assert fail_each("write", errno.EIO, seed=10, partial=True)
 
 
 @pytest.mark.parametrize("operation", ["write", "create", "truncate"])
-def test_no_room_fails_appends_and_stops_nothing(operation: OperationName) -> None:
-    """In a running store, a call without room fails with an error, and the store continues."""
+def test_enospc_fails_the_call_but_not_the_store(operation: OperationName) -> None:
     check_that_only_recovery_gives_up(operation, seed=14)
 
 
@@ -157,9 +156,8 @@ def check_that_only_recovery_gives_up(operation: OperationName, seed: int) -> No
 
 
 @pytest.mark.parametrize(("operation", "partial"), [("sync", False), ("sync", True), ("sync_names", False)])
-def test_a_failed_sync_is_final(operation: OperationName, partial: bool) -> None:
-    """G4: any failed sync stops the store; nothing is acknowledged after it, and everything acknowledged before is
-    there."""
+def test_a_failed_sync_stops_the_store(operation: OperationName, partial: bool) -> None:
+    """G4: nothing is acknowledged after it, and everything that was acknowledged before survives."""
     survived = fail_each(operation, errno.EIO, seed=18, partial=partial)
     assert survived
     assert not any(survived)
@@ -168,8 +166,7 @@ def test_a_failed_sync_is_final(operation: OperationName, partial: bool) -> None
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", range(100, 130))
-def test_each_call_of_many_lives(seed: int) -> None:
-    """The same for other workloads."""
+def test_failing_calls_lose_nothing_with_many_seeds(seed: int) -> None:
     for operation in EIO:
         fail_each(operation, errno.EIO, seed)
     fail_each("write", errno.EIO, seed, partial=True)

@@ -1,4 +1,4 @@
-"""The disk fills up and gets room again, with power cuts in between."""
+"""The disk fills up and is freed again, with power cuts in between."""
 
 from __future__ import annotations
 
@@ -89,17 +89,18 @@ def run(seed: int) -> int:
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_a_full_disk_refuses_appends_and_loses_nothing(seed: int) -> None:
-    """G1: without room appends fail, their bytes are cut off, and reads continue; with room everything works again
-    without a restart. After a power cut at any time, everything acknowledged is there."""
+    """G1: on a full disk appends fail and reads continue. Once space is free, appends work without a restart.
+
+    Everything that was acknowledged survives a power cut at any time.
+    """
     run(seed)
 
 
-def test_appends_are_refused_in_these_campaigns() -> None:
-    """The campaigns do run out of room."""
+def test_the_campaigns_really_fill_the_disk() -> None:
     assert sum(run(seed) for seed in range(5)) > 50
 
 
-def test_an_atomic_call_that_finds_no_room_leaves_nothing_anywhere() -> None:
+def test_an_atomic_append_on_a_full_disk_stores_nothing() -> None:
     """With `atomic` one append that does not fit undoes the others."""
     limits = SmallLimits.drawn(Random(0))
     with limits.in_force():

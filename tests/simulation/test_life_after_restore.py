@@ -122,8 +122,8 @@ async def old_transaction(client: AdminSession, producer: ProducerIdentity, valu
 
 
 @pytest.mark.parametrize("kept", ["everything else", "orders.", "orders.log"])
-async def test_a_new_producer_is_not_taken_for_an_old_one(tmp_path: Path, kept: str) -> None:
-    """The counter of producer ids is lost, and even the clock shows the same time again."""
+async def test_a_new_producer_is_not_mistaken_for_an_old_one(tmp_path: Path, kept: str) -> None:
+    """The counter of producer ids is lost, and the clock shows the same time as before."""
     async with started(tmp_path) as client:
         first = await send_idempotently(client, "a")
     put_back(tmp_path, {}, "meta.sqlite")
@@ -134,8 +134,8 @@ async def test_a_new_producer_is_not_taken_for_an_old_one(tmp_path: Path, kept: 
         assert await visible(client) == ["a", "b"]
 
 
-async def test_an_old_copy_of_the_whole_directory_gives_out_nothing_twice(tmp_path: Path) -> None:
-    """No file tells what was given out since, and those producers may still be running."""
+async def test_restoring_an_old_directory_reuses_no_producer_id_and_epoch(tmp_path: Path) -> None:
+    """No file records those that were given out since the copy, and their producers may still be running."""
     async with started(tmp_path) as client:
         await begin(client)
     copy, given = files_of(tmp_path), []
@@ -152,10 +152,10 @@ async def test_an_old_copy_of_the_whole_directory_gives_out_nothing_twice(tmp_pa
 
 
 @pytest.mark.parametrize("kept", ["orders.", "orders.log"])
-async def test_the_files_of_one_topic_hide_what_was_aborted_or_open(
+async def test_aborted_and_open_transactions_stay_hidden_with_only_the_topics_files(
     tmp_path: Path, kept: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The open transaction is reported by `verify`, and aborted and reported by the start."""
+    """`verify` reports the open transaction, and the next start aborts and logs it."""
     async with started(tmp_path) as client:
         producer = await begin(client)
         for sequence, (value, commit) in enumerate([("a", False), ("b", True)]):
@@ -176,8 +176,8 @@ async def test_the_files_of_one_topic_hide_what_was_aborted_or_open(
     assert "aborted a transaction that no coordinator knows" in caplog.text
 
 
-async def test_an_older_log_of_transactional_ids_commits_nothing_new(tmp_path: Path) -> None:
-    """It knows an earlier transaction of the same producer and epoch. The producer cannot commit the rest either."""
+async def test_an_older_transaction_log_does_not_commit_a_newer_transaction(tmp_path: Path) -> None:
+    """It has only an earlier commit of the same producer and epoch. The producer is fenced."""
     async with started(tmp_path) as client:
         producer = await begin(client)
         await old_transaction(client, producer, "a", 0)
@@ -194,8 +194,8 @@ async def test_an_older_log_of_transactional_ids_commits_nothing_new(tmp_path: P
 
 
 @pytest.mark.parametrize("commit", [True, False])
-async def test_an_older_log_of_a_topic_gets_the_outcome_of_its_own_transaction(tmp_path: Path, commit: bool) -> None:
-    """Not that of a later one, whether that has ended or not."""
+async def test_an_older_topic_log_gets_the_outcome_of_its_own_transaction(tmp_path: Path, commit: bool) -> None:
+    """The outcome of a later transaction of the same producer is not applied to it."""
     async with started(tmp_path) as client:
         producer = await begin(client)
         await old_transaction(client, producer, "a", 0)

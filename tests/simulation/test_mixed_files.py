@@ -21,8 +21,7 @@ def test_no_message_in_a_log_is_lost_whatever_happens_to_the_files_around_it(see
     run(seed)
 
 
-def test_files_of_each_kind_are_lost_and_older() -> None:
-    """The campaign above does what it is there for."""
+def test_the_campaign_loses_and_ages_every_kind_of_file() -> None:
     reached: Counter[str] = Counter()
     for seed in range(15):
         reached += run(seed)
@@ -33,7 +32,6 @@ def test_files_of_each_kind_are_lost_and_older() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("block", range(25))
-def test_ten_thousand_starts(block: int) -> None:
-    """The same for 10,000 starts."""
+def test_mixed_files_lose_no_message_in_ten_thousand_starts(block: int) -> None:
     for seed in range(block * _BLOCK, (block + 1) * _BLOCK):
         mixed_files.run(seed)

@@ -209,7 +209,7 @@ BUGS = [
 
 @pytest.mark.parametrize("bug", BUGS, ids=str)
 def test_a_planted_bug_is_found(bug: Bug) -> None:
-    """With this bug in it the engine breaks a promise within these seeds."""
+    """With each bug, the engine breaks a guarantee within the given seeds."""
     with pytest.MonkeyPatch.context() as patch:
         bug.plant(patch)
         for count, seed in enumerate(bug.seeds, 1):

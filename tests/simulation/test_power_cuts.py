@@ -15,27 +15,28 @@ run = cache(campaign.run)
 
 
 @pytest.mark.parametrize("seed", seeds(20, 63))
-def test_what_was_synced_survives_every_end_and_nothing_else_is_served(seed: int) -> None:
-    """G1 and G2: after each power cut and kill the logs are in a state they were in, none earlier than the last sync
-    (after a kill: the last write), every record that was read included, byte for byte in files and answers."""
+def test_synced_records_survive_power_cuts_and_kills(seed: int) -> None:
+    """G1 and G2: after recovery, the logs are byte for byte in a state that they were once in.
+
+    That state is no older than the last sync, or after a kill the last write, and has every record that was read.
+    """
     run(seed)
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_no_payload_passes_for_a_record_of_the_journal(seed: int) -> None:
-    """G2: the same for payloads that are journal records in all but the salt."""
+def test_a_payload_is_never_mistaken_for_a_journal_record(seed: int) -> None:
+    """G2: the payloads are valid journal records except for the salt."""
     campaign.run(seed, hostile=True)
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_the_power_may_go_at_any_change(seed: int) -> None:
-    """The same for a cut at every change of a short life, with commits, rolls and a whole checkpoint."""
+def test_a_power_cut_at_each_disk_operation_loses_nothing(seed: int) -> None:
+    """The workload has commits, new segments and a whole checkpoint."""
     assert campaign.sweep(seed) > 50
 
 
-def test_the_campaign_reaches_what_it_is_there_for() -> None:
-    """The normal run has over 100 cuts, and meets rolls, spans, undone commits and everything else that recovery
-    handles."""
+def test_the_campaign_covers_every_case_of_recovery() -> None:
+    """The short run has over 100 cuts and kills, and reaches spans, undone commits and interrupted recoveries."""
     total = Tally()
     for seed in range(15):
         total.add(run(seed))
@@ -58,7 +59,7 @@ def test_the_campaign_reaches_what_it_is_there_for() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("block", range(36))
-def test_ten_thousand_cuts(block: int) -> None:
-    """The same for over 10,000 power cuts, and kills between them."""
+def test_ten_thousand_power_cuts_lose_nothing(block: int) -> None:
+    """There are also kills between them."""
     for seed in range(block * _BLOCK, (block + 1) * _BLOCK):
         campaign.run(seed)

@@ -1,4 +1,4 @@
-"""Random sequences of calls on the core and on a plain model; a failing one is shrunk to the shortest."""
+"""Random sequences of calls on the local engine and on a simple model. A failing sequence is shrunk."""
 
 from __future__ import annotations
 
@@ -134,13 +134,12 @@ def run(examples: int, steps: int, *, derandomize: bool) -> None:
     )
 
 
-def test_no_sequence_of_calls_breaks_a_promise() -> None:
-    """Whatever is called in whatever order, the core answers as the model does."""
+def test_the_engine_matches_its_model_on_fixed_call_sequences() -> None:
     run(60, 25, derandomize=True)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_no_sequence_of_many_breaks_a_promise() -> None:
-    """The same for other sequences each time; the shortest that fails is printed."""
+def test_the_engine_matches_its_model_on_random_call_sequences() -> None:
+    """Each run has other sequences, and prints the shortest one that fails."""
     run(3_000, 50, derandomize=False)

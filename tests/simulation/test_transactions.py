@@ -210,14 +210,15 @@ def run(seed: int) -> int:
 
 @pytest.mark.parametrize("seed", seeds(25))
 def test_a_transaction_ends_everywhere_or_nowhere(seed: int) -> None:
-    """After power cuts and kills at any change, and without checkpoint or journal: markers in several logs and the row
-    of a table are there together, what was acknowledged is decided, and readers see nothing else."""
+    """Markers in several logs and a table's row are stored atomically, and acknowledged outcomes survive.
+
+    This holds after power cuts and kills at any disk operation, also without the checkpoint or the journal.
+    """
     run(seed)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("block", range(10))
-def test_many_transactions(block: int) -> None:
-    """The same for some thousand cuts."""
+def test_transactions_stay_atomic_in_thousands_of_cuts(block: int) -> None:
     assert sum(run(seed) for seed in range(100 * block, 100 * (block + 1))) > 1000

@@ -1,4 +1,4 @@
-"""What goes wrong in the campaign. Each fault returns when the brokers are back; the tables are at the end."""
+"""The faults of the campaign. Each returns when the brokers are back. Their tables are at the end of the file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small S3 server with the faults and gaps of real ones, which SeaweedFS cannot be made to have."""
+"""A small S3 server with the faults and missing features of real ones, which SeaweedFS cannot imitate."""
 
 from __future__ import annotations
 

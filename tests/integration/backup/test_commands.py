@@ -79,7 +79,7 @@ def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rule
     assert (code, "another broker has taken it over" in output) == (1, True), output
 
 
-def test_a_broker_without_a_disk_comes_back_with_everything_after_a_clean_stop(tmp_path):
+def test_backup_restore_keeps_everything_across_clean_stops_without_a_disk(tmp_path):
     settings = {"backup": tmp_path / "backup", "backup_restore": True, "backup_interval_ms": "1h"}
     for count in range(1, 4):
         with Broker(**settings) as log:
@@ -88,7 +88,7 @@ def test_a_broker_without_a_disk_comes_back_with_everything_after_a_clean_stop(t
             assert [one.value for one in topic.read()] == list(range(1, count + 1))
 
 
-def test_an_empty_directory_is_refused_and_stays_empty(tmp_path):
+def test_an_empty_directory_may_not_overwrite_a_backup(tmp_path):
     with Broker(tmp_path / "data", backup=tmp_path / "backup") as log:
         log.append("t", "kept")
         with pytest.raises(StartupError, match=r"refusing to overwrite the backup.*--backup-restore"):
@@ -96,7 +96,7 @@ def test_an_empty_directory_is_refused_and_stays_empty(tmp_path):
     assert list((tmp_path / "empty").iterdir()) == []
 
 
-def test_a_file_that_a_crash_has_left_in_the_backup_is_removed(tmp_path):
+def test_temporary_files_from_a_crash_are_removed_from_the_backup(tmp_path):
     (tmp_path / "packs").mkdir()
     for name in (".keep", f".00000001-0000000001-9.{'0f' * 16}"):
         (tmp_path / "packs" / name).touch()
@@ -141,7 +141,7 @@ def test_a_one_off_copy_is_restored_and_never_overwritten(tmp_path):
         assert (code, "large/0: offsets 0 to 9000035 are missing" in output) == (1, True), output
 
 
-def test_no_broker_starts_on_an_unfinished_restore_unless_it_may_finish_it(tmp_path):
+def test_an_unfinished_restore_prevents_a_start_without_backup_restore(tmp_path):
     with Broker(backup=tmp_path / "backup") as log:
         log.append("t", "whole")
     with closing(Directory(tmp_path / "data")) as directory:
@@ -190,7 +190,7 @@ def test_a_broker_without_a_backup_does_not_load_its_code():
 
 
 def test_deleted_topics_are_brought_back_with_their_partitions_settings_and_messages(tmp_path):
-    """An open transaction is left out, and does not hide the messages after it. Later settings refuse none."""
+    """An open transaction is left out, but not the messages after it. Settings made later reject no old message."""
     backup, long_ago = str(tmp_path / "backup"), datetime(2020, 1, 1, tzinfo=UTC)
 
     def contents(log):

@@ -136,7 +136,7 @@ def test_with_s3_wrong_credentials_prevent_the_start_and_an_outage_does_not(tmp_
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("fault", ["cut", "freeze"])
-def test_while_s3_is_away_memory_is_bounded_and_retention_goes_on(tmp_path, seaweed, fault):
+def test_an_s3_outage_neither_grows_memory_nor_stops_retention(tmp_path, seaweed, fault):
     url, message = f"s3://test/{fault}", b"x" * 1_000_000
     with TcpProxy(seaweed.endpoint.removeprefix("http://")) as proxy:
         variables = seaweed.variables | {"AWS_ENDPOINT": f"http://{proxy.address}"}

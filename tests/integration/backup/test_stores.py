@@ -23,7 +23,7 @@ def s3(monkeypatch):
         yield server
 
 
-async def test_a_slow_transfer_takes_as_long_as_it_needs(s3, monkeypatch):
+async def test_a_slow_transfer_does_not_time_out(s3, monkeypatch):
     objects = await connect(URL)
     monkeypatch.setattr(remote, "_STALL_S", 0.7)
     s3.chunk_size, s3.pause_s = 64 * KIB, 0.05
@@ -53,7 +53,7 @@ async def test_uploads_adapt_to_a_link_that_has_become_slower(s3, monkeypatch):
 
 
 @pytest.mark.parametrize("has_bulk_delete", [False, True])
-async def test_a_repeated_delete_finishes_though_objects_are_missing(s3, has_bulk_delete):
+async def test_a_bulk_delete_succeeds_if_some_objects_are_already_gone(s3, has_bulk_delete):
     s3.has_bulk_delete, s3.reports_missing = has_bulk_delete, True
     objects = await connect(URL)
     s3.objects |= {f"backup/{number}": b"x" for number in range(10, 40)}
@@ -61,7 +61,7 @@ async def test_a_repeated_delete_finishes_though_objects_are_missing(s3, has_bul
     assert s3.objects == {}
 
 
-def test_a_known_broker_starts_though_the_store_fails_after_the_probe(s3, tmp_path, monkeypatch):
+def test_a_backed_up_broker_starts_if_the_store_fails_during_startup(s3, tmp_path, monkeypatch):
     with Broker(tmp_path / "data", backup=URL) as log:
         log.append("t", "before")
     s3.is_unavailable = lambda target: "probe" not in target and "?delete" not in target
@@ -74,7 +74,7 @@ def test_a_known_broker_starts_though_the_store_fails_after_the_probe(s3, tmp_pa
 
 
 def test_an_unmounted_volume_is_reported_and_nothing_is_written_in_its_place(tmp_path):
-    """Also after a restart. The backup continues when the volume is back."""
+    """This also holds after a restart. The backup continues when the volume is back."""
     volume = tmp_path / "volume"
     flags = (f"--backup={volume / 'backup'}", QUICK, "--drain-timeout-ms=0")
     with BrokerProcess(tmp_path / "data", *flags) as broker:
@@ -92,14 +92,14 @@ def test_an_unmounted_volume_is_reported_and_nothing_is_written_in_its_place(tmp
     assert values(tmp_path / "new", "t") == ["meanwhile"]
 
 
-def test_objects_are_private_in_a_directory_that_everyone_may_read(tmp_path):
+def test_a_backup_is_private_even_in_a_world_readable_directory(tmp_path):
     tmp_path.chmod(0o755)
     Broker(backup=tmp_path).start().close()
     assert {one.stat().st_mode & 0o007 for one in tmp_path.iterdir() if one.is_dir()} == {0}
 
 
 @pytest.mark.long
-def test_the_broker_waits_while_a_one_off_copy_is_uploaded_slowly(s3, tmp_path):
+def test_a_slow_one_off_copy_is_not_dropped_as_a_slow_reader(s3, tmp_path):
     s3.chunk_size, s3.pause_s = 1024 * KIB, 0.06
     with BrokerProcess(tmp_path / "data", "--slow-reader-timeout-ms=100") as broker:
         broker.ask(*[b"PRODUCE t " + b"x" * 1_000_000] * 20)

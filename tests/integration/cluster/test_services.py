@@ -242,13 +242,13 @@ def bench() -> Bench:
 class TestTheStorageContract:
     """The claims of tests/contract that matter most where services can differ from their fakes."""
 
-    test_restart = staticmethod(test_store_contract.test_what_was_appended_is_read_back_also_after_a_restart)
-    test_order = staticmethod(test_store_contract.test_many_appends_at_once_keep_their_order)
-    test_trim = staticmethod(test_store_contract.test_trim_moves_the_log_start_for_good)
-    test_drop = staticmethod(test_store_contract.test_a_dropped_log_leaves_nothing)
+    test_restart = staticmethod(test_store_contract.test_appended_records_are_read_back_after_a_restart)
+    test_order = staticmethod(test_store_contract.test_concurrent_appends_keep_their_order)
+    test_trim = staticmethod(test_store_contract.test_trim_moves_the_log_start_durably)
+    test_drop = staticmethod(test_store_contract.test_dropping_a_log_fails_its_waiters_and_deletes_its_records)
     test_retention = staticmethod(test_store_contract.test_retention_by_size)
     test_timestamps = staticmethod(test_store_contract.test_timestamps_find_offsets)
-    test_room = staticmethod(test_store_contract.test_backpressure_says_when_there_is_room)
+    test_room = staticmethod(test_store_contract.test_backpressure_ends_when_the_queue_has_shrunk)
 
 
 async def test_producers_are_known_after_a_restart(backend: ServicesBackend, bench: Bench) -> None:
@@ -256,4 +256,4 @@ async def test_producers_are_known_after_a_restart(backend: ServicesBackend, ben
     from logmq.model import Format  # noqa: PLC0415
 
     bench.spec("t", format=Format.BATCH)
-    await test_store_batches.test_a_batch_sent_again_is_answered_with_its_first_offsets(backend, bench)  # type: ignore[arg-type]
+    await test_store_batches.test_a_duplicate_batch_returns_its_original_offsets(backend, bench)  # type: ignore[arg-type]

@@ -38,8 +38,8 @@ def _consume(port: int) -> dict[int, tuple[bytes, bytes]]:
     return found
 
 
-def test_all_see_the_same_records(tmp_path: Path) -> None:
-    """librdkafka, HTTP and nc read over the gaps, also from inside one, and the tools find nothing wrong."""
+def test_all_clients_read_the_same_records_of_a_compacted_topic(tmp_path: Path) -> None:
+    """librdkafka, HTTP and the text protocol skip the gaps, and `verify` and `dump` accept the files."""
     flags = ("--retention-check-interval-ms=100ms", "--checkpoint-interval-ms=1s")
     with BrokerProcess(tmp_path, *flags) as broker:
         assert broker.ask(f"CREATE t format=batch {_SETTINGS}".encode()) == [b"OK"]

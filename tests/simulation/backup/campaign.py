@@ -1,4 +1,4 @@
-"""One seed's life of a broker with a backup: every restore must equal its state at the time of the restored point.
+"""One seeded run of a broker with a backup: every restore must equal its state at the restored point.
 
 Clients, retention, compaction and conversions work between any two steps of the backup. Requests fail or arrive late.
 The broker is killed, loses power, or is replaced by a restored one while it keeps running. Restores lose power too.

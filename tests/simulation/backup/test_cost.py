@@ -17,7 +17,7 @@ HOUR_MS = 3600_000
 
 
 @pytest.mark.parametrize("partition_count", [1, 100])
-async def test_a_point_takes_three_requests_however_many_partitions_have_changed(site, partition_count):
+async def test_an_upload_takes_three_requests_however_many_partitions_have_changed(site, partition_count):
     topic = await site.host.topics.create("t", format=Format.PLAIN, partition_count=partition_count)
     await site.host.store.append([make_append(one, [b"x"]) for one in topic.partitions()])
     site.bucket.requests.clear()
@@ -25,7 +25,7 @@ async def test_a_point_takes_three_requests_however_many_partitions_have_changed
     assert site.bucket.requests == Counter(put=1, get=2)
 
 
-async def test_an_idle_broker_sends_nothing_but_to_delete_its_history(site):
+async def test_an_idle_broker_sends_requests_only_to_delete_expired_history(site):
     await site.ship("t", b"x")
     await site.host.store._maintenance.write_checkpoint()
     await site.wait(HOUR_MS)
@@ -51,7 +51,7 @@ async def test_small_objects_are_merged_and_every_point_can_still_be_restored(si
     assert host.store.bounds(TopicPartition("t", 0)).high_watermark == 6 * 16
 
 
-async def test_a_deleted_topic_can_be_restored_for_the_window_and_is_then_erased(site):
+async def test_a_deleted_topic_is_restorable_until_backup_retention_erases_it(site):
     await site.host.put("gone", b"personal data")
     await site.ship("kept", b"other data")
     before_ms = site.clock.now_ms()
@@ -70,7 +70,7 @@ async def test_a_deleted_topic_can_be_restored_for_the_window_and_is_then_erased
 
 
 @pytest.mark.parametrize("how", ["cleanly", "crash", "restored"])
-async def test_a_new_start_uploads_no_record_again(site, how):
+async def test_a_restart_does_not_upload_records_again(site, how):
     for number in range(10):
         await site.ship("t", *[b"record %d " % number * 20] * 5)
     if how == "restored":
@@ -114,7 +114,7 @@ async def test_the_old_copy_is_deleted_after_everything_was_uploaded_again(site)
     assert sum(data.count(b"the message") for data in site.bucket.objects.values()) == 1
 
 
-async def test_a_point_repeats_no_producers_aborted_transactions_or_segments(site):
+async def test_an_upload_does_not_repeat_unchanged_producers_and_aborts(site):
     (partition,) = (await site.host.topics.create("t", format=Format.BATCH)).partitions()
 
     async def abort(producer_id):
@@ -129,7 +129,8 @@ async def test_a_point_repeats_no_producers_aborted_transactions_or_segments(sit
     assert await (await site.restore())[0].state() == await site.host.state()
 
 
-async def test_history_thins_out_points_that_change_many_logs_but_keeps_the_one_before_a_deletion(site):
+async def test_old_points_with_many_logs_are_thinned_out(site):
+    """The last point before a deletion is kept, and every point that is kept can be restored."""
     topic, states = await site.host.topics.create("t", format=Format.PLAIN, partition_count=40), {}
     for number in range(30):
         site.clock.ms += 100
@@ -149,7 +150,7 @@ async def test_history_thins_out_points_that_change_many_logs_but_keeps_the_one_
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("wrong_by_days", [365, -365])
-async def test_a_date_that_is_wrong_for_one_round_erases_no_history(site, wrong_by_days, restarts):
+async def test_a_briefly_wrong_date_erases_no_history(site, wrong_by_days, restarts):
     await site.ship("t", b"first")
     first_ms = site.clock.now_ms()
     await site.wait(HOUR_MS)
@@ -163,7 +164,7 @@ async def test_a_date_that_is_wrong_for_one_round_erases_no_history(site, wrong_
         assert (await site.restore(first_ms))[1].point.time_ms == first_ms
 
 
-async def test_history_expires_after_the_date_was_set_forward_for_good(site):
+async def test_history_expires_after_the_date_was_set_forward_permanently(site):
     await site.ship("gone", b"personal data")
     await site.host.topics.drop("gone")
     site.clock.wrong_by_ms = 365 * 24 * HOUR_MS

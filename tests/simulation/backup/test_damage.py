@@ -27,8 +27,8 @@ async def fill(site, count: int = 5) -> list[str]:
 
 
 @pytest.mark.parametrize("fault", ["missing", "cut", 30, -1])
-async def test_one_object_costs_exactly_its_messages(site, fault):
-    """A number is the position of a flipped bit: in the header, or in the data."""
+async def test_a_lost_or_damaged_object_loses_only_its_own_messages(site, fault):
+    """A number as `fault` is the position of a flipped bit, in the object's header or its data."""
     word = "missing" if fault == "missing" else "damaged"
     name = (await fill(site))[2]
     if fault == "missing":
@@ -45,7 +45,7 @@ async def test_one_object_costs_exactly_its_messages(site, fault):
     assert checked.findings() == [f"{name} is {word}", "t/0: offsets 0 to 299 are missing"]
 
 
-async def test_a_lost_pack_does_not_take_the_rest_of_a_large_upload_with_it(site):
+async def test_a_lost_pack_loses_only_its_part_of_a_large_upload(site):
     await site.ship("t", *[frame(number)[4:] for number in range(400)])
     del site.bucket.objects[site.bucket.under("packs/")[0]]
     host, _ = await site.restore()
@@ -60,7 +60,7 @@ async def test_several_missing_objects_are_reported_with_their_times(site):
     assert await host.read(T) == [frame(0), (100, 400), frame(4)]
 
 
-async def test_a_damaged_newest_object_gives_the_point_before(site):
+async def test_a_damaged_newest_object_restores_the_previous_point(site):
     name = (await fill(site))[-1]
     site.bucket.flip(name, 30)
     host, outcome = await site.restore()
@@ -69,7 +69,7 @@ async def test_a_damaged_newest_object_gives_the_point_before(site):
 
 
 @pytest.mark.parametrize("damaged_count", [1, 2])
-async def test_a_damaged_state_is_replaced_by_its_copy_or_by_history(site, damaged_count):
+async def test_a_damaged_state_object_is_replaced_by_its_copy_or_by_history(site, damaged_count):
     await fill(site)
     await site.wait(300_000, 300_000)
     names = site.bucket.under("states/")[-damaged_count:]
@@ -80,7 +80,7 @@ async def test_a_damaged_state_is_replaced_by_its_copy_or_by_history(site, damag
     assert await host.state() == await site.host.state()
 
 
-async def test_a_backup_without_its_states_is_not_taken_for_an_empty_one(site):
+async def test_a_backup_without_state_objects_is_not_mistaken_for_an_empty_one(site):
     await fill(site)
     await site.bucket.delete(site.bucket.under("states/"))
     with pytest.raises(BackupError, match="no point of it can be read"):
@@ -96,8 +96,8 @@ async def test_a_backup_of_a_newer_version_is_refused(site, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", more_at_length(3, 100))
-async def test_whatever_is_lost_nothing_wrong_is_served_and_all_else_is(site, seed):
-    """Random packs lose bits or vanish. What the broker then reports as damaged is what the restore has reported."""
+async def test_random_damage_to_packs_loses_only_the_reported_ranges(site, seed):
+    """The restored broker reports the same ranges as the restore did, and serves everything else unchanged."""
     rng = site.host.rng = Random(seed)
     for _ in range(8):
         for _ in range(10):
@@ -152,8 +152,8 @@ async def test_a_damaged_index_of_the_broker_is_repaired_and_backed_up(site):
 
 
 @pytest.mark.parametrize("fault", ["flipped", "cut", "missing"])
-async def test_a_wrong_response_is_not_taken_for_a_damaged_object(site, fault):
-    """The first response for each range of a pack is wrong, in a restore and in a check."""
+async def test_a_transient_bad_response_is_not_mistaken_for_a_damaged_object(site, fault):
+    """The first response for each range of a pack is wrong, both in a restore and in `verify`."""
     await site.ship("t", *[frame(number)[4:] for number in range(100)])
     get, asked = site.bucket.get, set()
 
@@ -188,7 +188,7 @@ async def test_a_store_that_corrupts_every_response_ends_the_restore_instead_of_
 
 @pytest.mark.parametrize(("position", "offsets"), [(550, "500 to 999"), (2250, "2000 to 2299")])
 async def test_damage_in_the_brokers_own_log_is_reported_also_after_a_restart(site, caplog, position, offsets):
-    """Between two boundaries of the index, or after the last one."""
+    """The damage is between two index entries, or after the last one."""
     await site.ship("t", frame(0)[4:])
     await site.host.put("t", *[frame(number)[4:] for number in range(1, 23)])
     site.host.disk.flip("t.log", position, 0)
@@ -208,7 +208,7 @@ async def test_damage_after_the_upload_does_not_replace_the_good_copy(site):
     assert (outcome.findings(), await host.read(T)) == ([], [b"".join(map(frame, range(3)))])
 
 
-async def test_a_log_whose_new_segment_is_in_lost_changes_is_restored_as_it_was_before(site):
+async def test_a_log_is_restored_to_an_earlier_state_if_the_start_of_its_new_segment_is_lost(site):
     names = await fill(site, 40)
     await site.bucket.delete(names[28:33])
     host, outcome = await site.restore()

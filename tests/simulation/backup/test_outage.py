@@ -46,7 +46,7 @@ async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(s
     assert await restored.state() == await host.state()
 
 
-async def test_a_stop_during_an_outage_says_that_the_backup_is_behind(site, caplog, monkeypatch):
+async def test_stopping_during_an_outage_warns_that_the_backup_is_behind(site, caplog, monkeypatch):
     backup = ContinuousBackup(site.bucket, Note(site.host.disk), replace(CONFIG, drain_timeout_ms=0), site.clock)
     await backup.start(site.host.source)
     monkeypatch.setattr("logmq.storage.local.backup.stores.RETRY_S", 0.1)
@@ -57,7 +57,7 @@ async def test_a_stop_during_an_outage_says_that_the_backup_is_behind(site, capl
     assert "the latest changes are not in the backup" in caplog.text
 
 
-async def test_a_date_that_was_wrong_for_a_moment_does_not_stay_in_the_backup(site):
+async def test_a_briefly_wrong_date_does_not_affect_the_time_of_later_points(site):
     host, clock = site.host, site.clock
     backup = ContinuousBackup(site.bucket, Note(host.disk), replace(CONFIG, backup_interval_ms=1), clock)
     await backup.start(host.source)
@@ -70,7 +70,7 @@ async def test_a_date_that_was_wrong_for_a_moment_does_not_stay_in_the_backup(si
     assert (outcome.point.time_ms, await restored.state()) == (clock.now_ms(), await host.state())
 
 
-async def test_a_broker_that_only_runs_for_moments_merges_and_expires(site):
+async def test_a_broker_that_runs_only_briefly_still_merges_and_expires_objects(site):
     await site.ship("gone", b"personal data")
     await site.host.topics.drop("gone")
     for _ in range(10):

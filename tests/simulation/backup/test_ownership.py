@@ -45,7 +45,7 @@ async def test_an_older_copy_is_refused_even_if_only_a_user_was_added_since(site
     await assert_refused(site, await copy.start(), "this data directory is older")
 
 
-async def test_older_logs_with_a_newer_note_are_refused(site):
+async def test_an_older_directory_is_refused_even_with_the_newer_backup_file(site):
     copy = await copy_of(site)
     await site.ship("t", b"kept")
     copy.disk.create("backup").write_at(0, [site.host.disk.content("backup")])
@@ -58,14 +58,14 @@ async def test_a_directory_that_has_lost_its_users_is_refused(site):
     await assert_refused(site, await copy.start(), "has lost its meta.sqlite")
 
 
-async def test_a_restore_of_an_earlier_moment_or_of_one_topic_is_refused(site):
+async def test_a_directory_from_a_partial_or_earlier_restore_may_not_continue_the_backup(site):
     await site.ship("t", b"first")
     await site.ship("u", b"second")
     await assert_refused(site, (await site.restore(site.clock.now_ms() - 1))[0], "this data directory is older")
     await assert_refused(site, (await site.restore(topics=["u"]))[0], "it was not made from this data directory")
 
 
-async def test_what_the_old_machine_writes_after_a_restore_is_never_mixed_in(site):
+async def test_uploads_of_the_old_broker_after_a_takeover_are_never_restored(site):
     """Both append different messages at the same offsets, and the old one gets its objects into the bucket."""
     await site.ship("t", b"both")
     new, _ = await site.restore()
@@ -110,7 +110,7 @@ async def test_a_restore_never_overwrites_data(site):
     assert await site.host.read(TopicPartition("t", 0)) == [b"\0\0\0\x09backed up\0\0\0\x09only here"]
 
 
-async def test_a_backup_that_is_emptied_under_its_broker_is_uploaded_again(site):
+async def test_a_backup_that_is_emptied_while_in_use_is_uploaded_again(site):
     await site.ship("t", b"before")
     await site.wait(300_000, 300_000)
     site.bucket.objects.clear()
@@ -135,7 +135,7 @@ async def test_two_brokers_with_the_same_generation_of_an_emptied_backup_are_not
 
 
 @pytest.mark.parametrize("name", ["journal.2", "compaction", "t.index"])
-async def test_any_file_of_a_broker_counts_as_data(site, name):
+async def test_a_restore_refuses_a_directory_with_any_file_of_a_broker(site, name):
     host = site.new_host()
     host.disk.create(name)
     with pytest.raises(BackupError, match="has data already"):
@@ -150,7 +150,7 @@ async def test_a_restore_leaves_other_files_alone(site):
 
 
 @pytest.mark.parametrize("name", ["backup", "checkpoint.new", "compacted", "meta.sqlite-wal", "restoring"])
-async def test_a_restore_refuses_to_overwrite_a_file_that_has_one_of_its_names(site, name):
+async def test_a_restore_refuses_to_overwrite_a_file_with_a_reserved_name(site, name):
     host = site.new_host()
     host.disk.create(name).write_at(0, [b"mine"])
     with pytest.raises(BackupError, match=f"has data already .{name}"):

@@ -1,4 +1,4 @@
-"""New messages are backed up while the files of a conversion, a compaction or a cut are being uploaded."""
+"""New messages are backed up while the files of a conversion, a compaction or an erasure are being uploaded."""
 
 import asyncio
 
@@ -64,7 +64,7 @@ async def start(site) -> ContinuousBackup:
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("how", ["convert", "compact", "cut"])
-async def test_new_messages_do_not_wait_behind_rewritten_ones(site, how):
+async def test_new_messages_are_backed_up_while_a_rewritten_file_is_uploading(site, how):
     host = site.host
     await fill(host, how)
     backup = await start(site)
@@ -100,7 +100,7 @@ async def test_rewriting_does_not_wait_for_a_backup_that_is_behind(site, how):
 
 
 @pytest.mark.timeout(60)
-async def test_a_sweep_keeps_staged_bytes_that_no_point_has_yet(site):
+async def test_cleanup_keeps_staged_uploads_that_no_point_uses_yet(site):
     await fill(site.host, "convert")
     await site.writer.ship()
     await site.wait(300_000, 300_000)
@@ -119,7 +119,7 @@ async def test_a_sweep_keeps_staged_bytes_that_no_point_has_yet(site):
 
 
 @pytest.mark.timeout(60)
-async def test_staged_bytes_of_a_topic_that_is_deleted_meanwhile_are_erased(site):
+async def test_staged_uploads_of_a_deleted_topic_are_erased(site):
     await fill(site.host, "convert")
     await site.writer.ship()
     with site.writer.staging.attached(lambda: True):

@@ -1,4 +1,4 @@
-"""What the clients were told, and the checks of what the broker has kept against it.
+"""The responses that clients received, and checks of the broker's stored state against them.
 
 Every transaction consumes one offset of an input partition, and writes records with unique values. Exactly once means
 that the visible transactions of an input are those of its offsets 0, 1, 2 and so on, up to the committed one.

@@ -1,4 +1,4 @@
-"""Exactly once, whatever requests meet: the real coordinators and engines under a scheduler that a seed controls."""
+"""Exactly-once processing under race conditions: the real coordinators and engines with a seeded scheduler."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ def test_every_input_is_processed_exactly_once(tmp_path: Path, engine: str, seed
 
 @pytest.mark.long
 @pytest.mark.parametrize(("engine", "seed"), [(engine, n) for engine in ("local", "cluster") for n in range(100, 250)])
-def test_the_same_with_many_seeds(tmp_path: Path, engine: str, seed: int) -> None:
+def test_every_input_is_processed_exactly_once_with_many_seeds(tmp_path: Path, engine: str, seed: int) -> None:
     check(engine, seed, tmp_path)
 
 
-def test_a_seed_gives_one_history(tmp_path: Path) -> None:
-    """So a failure can be repeated."""
+def test_the_same_seed_gives_the_same_history(tmp_path: Path) -> None:
+    """This makes a failure reproducible."""
     (tmp_path / "a").mkdir(), (tmp_path / "b").mkdir()
     assert run_campaign("local", 0, tmp_path / "a") == run_campaign("local", 0, tmp_path / "b")
 
@@ -127,8 +127,8 @@ def undecided_count(cluster: Cluster) -> int:
 
 
 @pytest.mark.parametrize("is_killed", [True, False])
-def test_a_unit_that_nobody_will_finish_holds_up_readers_for_seconds(is_killed: bool) -> None:
-    """Its broker has died, or has given it up. The coordinator does not wait for the timeout of a minute."""
+def test_an_abandoned_atomic_write_is_aborted_within_seconds(is_killed: bool) -> None:
+    """Its broker has died or cancelled it. The coordinator does not wait for the timeout of a minute."""
 
     async def test(cluster: Cluster) -> None:
         victim = cluster.servers[0]
@@ -148,7 +148,7 @@ def test_a_unit_that_nobody_will_finish_holds_up_readers_for_seconds(is_killed: 
 
 
 def test_a_transaction_that_no_coordinator_knows_is_aborted(caplog: pytest.LogCaptureFixture) -> None:
-    """As after etcd was restored to a time before the first transaction. One that has a coordinator goes on."""
+    """This happens if etcd is restored to an earlier time. A transaction that has a coordinator is left alone."""
 
     async def test(cluster: Cluster) -> None:
         broker = cluster.servers[0].broker

@@ -33,7 +33,7 @@ def test_power_cuts_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed
 
 @pytest.mark.parametrize("seed", more_at_length(len(LOSSES), 120))
 def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> None:
-    """And it is reported. If only Meta or the queue's entry in it is lost, nothing is repeated either."""
+    """The queue reports it. If only Meta or the queue's entry in it is lost, nothing is repeated."""
     history, problems = run_single(seed, tmp_path, LOSSES[seed % len(LOSSES)])
     assert history.anomalies() == []
     assert any("may run again" in problem for problem in problems) == history.lost_state
@@ -41,7 +41,7 @@ def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> No
 
 @pytest.mark.parametrize("seed", more_at_length(1, 100))
 def test_failovers_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed: int) -> None:
-    """Even if workers go on asking a coordinator that has been replaced."""
+    """This holds even if workers keep asking a coordinator that has been replaced."""
     history = run_cluster(seed, tmp_path)
     assert history.anomalies() == []
     assert len(history.sent) > 30

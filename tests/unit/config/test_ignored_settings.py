@@ -8,8 +8,8 @@ from logmq.config.ignored_settings import IGNORED_SETTINGS, parse_overrides
 from logmq.errors import InvalidSetting
 
 
-def test_ignored_settings_are_checked_and_come_back_in_one_spelling() -> None:
-    """Values are normalised; impossible ones and unknown names are refused by name; each default is allowed."""
+def test_ignored_settings_are_validated_and_normalised() -> None:
+    """Invalid values and unknown names are refused with the setting's name. Each default is valid."""
     texts = {"min.insync.replicas": "02", "preallocate": "TRUE", "min.cleanable.dirty.ratio": "1", "retention.ms": "1d"}
     assert parse_overrides(texts) == {
         "min.insync.replicas": "2",

@@ -1,4 +1,4 @@
-"""Addresses to listen on: which texts are read, and which are not."""
+"""Parsing the settings `listen` and `advertise`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LISTEN = SETTINGS["listen"].kind
         ("any://[fe80::1%eth0]:8080", ListenAddress("any", "fe80::1%eth0", 8080)),
     ],
 )
-def test_an_address_reads_and_shows_as_it_is_written(text: str, address: ListenAddress) -> None:
+def test_a_listen_address_round_trips(text: str, address: ListenAddress) -> None:
     """Protocol, host and port; an IPv6 address takes brackets in both directions."""
     assert ListenAddress.parse(text) == address
     assert str(address) == text
@@ -42,13 +42,13 @@ def test_an_address_reads_and_shows_as_it_is_written(text: str, address: ListenA
         "kafka://local\x00host:1",
     ],
 )
-def test_what_is_no_address_is_refused(text: str) -> None:
-    """A protocol that is not spoken, a missing host or port, anything behind them: nothing is guessed."""
+def test_a_malformed_listen_address_is_refused(text: str) -> None:
+    """It may have an unknown protocol, no host or port, or trailing text."""
     with pytest.raises(ValueError):
         ListenAddress.parse(text)
 
 
-def test_several_addresses_stand_with_commas_between() -> None:
+def test_several_addresses_are_separated_by_commas() -> None:
     """The protocol may be written in any case; `none` and the empty tuple are the same."""
     both = (ListenAddress("kafka", "a", 1), ListenAddress("text", "::1", 2))
     assert LISTEN.parse("KAFKA://a:1, text://[::1]:2") == both
@@ -57,15 +57,14 @@ def test_several_addresses_stand_with_commas_between() -> None:
 
 
 @pytest.mark.parametrize("text", ["kafka://a:1,text://a:1", ",".join(f"any://a:{port}" for port in range(1, 18)), ","])
-def test_an_address_stands_once_and_there_are_so_many(text: str) -> None:
-    """The same place for two protocols, or more places than a list without a mistake would have, are refused."""
+def test_duplicate_or_too_many_addresses_are_refused(text: str) -> None:
     with pytest.raises(ValueError):
         LISTEN.parse(text)
 
 
 @pytest.mark.parametrize(("text", "address"), [("a:1", ("a", 1)), ("[::1]:9092", ("::1", 9092)), ("none", None)])
-def test_an_advertised_address_reads_and_shows(text: str, address: tuple[str, int] | None) -> None:
-    """A host and a port; one that the system chooses could not be told to anybody."""
+def test_an_advertised_address_round_trips(text: str, address: tuple[str, int] | None) -> None:
+    """It needs a host and a port other than 0."""
     kind = SETTINGS["advertise"].kind
     assert kind.parse(text) == address and kind.show(address) == text
     for wrong in ("a", "a:0", "a:70000", "kafka://a:1", ""):
@@ -73,6 +72,6 @@ def test_an_advertised_address_reads_and_shows(text: str, address: tuple[str, in
             kind.parse(wrong)
 
 
-def test_the_system_may_choose_more_than_one_port() -> None:
-    """Port 0 may stand more than once: each gets a port of its own."""
+def test_port_0_may_be_listed_more_than_once() -> None:
+    """The system gives each address a port of its own."""
     assert len(LISTEN.parse("kafka://a:0,kafka://a:0")) == 2

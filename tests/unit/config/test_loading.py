@@ -1,4 +1,4 @@
-"""Which source wins, and what an error says."""
+"""The precedence of flags, variables and the file, and the messages for invalid settings."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ def empty_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
 # -- sources ---------------------------------------------------------------------------------------------------
 
 
-def test_without_any_source_the_defaults_hold() -> None:
-    """No flags, no variables, no file: exactly `Config()`, which loses nothing and syncs always."""
+def test_the_defaults_apply_without_flags_variables_or_a_file() -> None:
+    """By default the broker syncs every write and deletes nothing."""
     config = load_config({}, {})
     assert config == Config()
     assert (config.host, config.port, config.data_dir) == ("127.0.0.1", 8080, Path("data"))
     assert (config.sync, config.retention_ms, config.retention_bytes) == (SYNC_ALWAYS, None, None)
 
 
-def test_flags_go_before_variables_before_the_file_before_defaults(tmp_path: Path) -> None:
+def test_flags_override_variables_which_override_the_file(tmp_path: Path) -> None:
     """Each source overrides only what it names."""
     file = tmp_path / "broker.toml"
     file.write_text('port = 1\nhost = "file"\nsync = "never"\nlog_level = "debug"\n')
@@ -41,8 +41,8 @@ def test_flags_go_before_variables_before_the_file_before_defaults(tmp_path: Pat
     assert config.data_dir == Path("data")
 
 
-def test_the_file_is_the_given_one_then_the_variables_then_the_directorys(tmp_path: Path) -> None:
-    """`--config` goes before LOGMQ_CONFIG, and that before ./logmq.toml; only one file is read."""
+def test_the_file_is_chosen_by_flag_then_variable_then_directory(tmp_path: Path) -> None:
+    """`--config` overrides LOGMQ_CONFIG, which overrides ./logmq.toml."""
     for port, name in enumerate(["given.toml", "named.toml", "logmq.toml"], start=1):
         (tmp_path / name).write_text(f"port = {port}")
     named = {"LOGMQ_CONFIG": "named.toml"}
@@ -51,15 +51,14 @@ def test_the_file_is_the_given_one_then_the_variables_then_the_directorys(tmp_pa
     assert load_config({}, {}).port == 3
 
 
-def test_a_file_that_cannot_be_looked_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the working directory is closed to the user, the broker does not start without settings that may be there."""
+def test_failing_to_look_for_the_default_file_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the working directory is unreadable, the broker must not start without settings that may be there."""
     monkeypatch.setattr(loading, "_CONFIG_FILE", Path("x" * 1000))
     with pytest.raises(InvalidConfig, match="cannot look for it: File name too long; start in another directory"):
         load_config({}, {})
 
 
-def test_values_in_the_file_may_be_numbers_truths_or_texts(tmp_path: Path) -> None:
-    """TOML's own numbers and booleans mean the same as their texts."""
+def test_the_file_accepts_numbers_booleans_and_strings(tmp_path: Path) -> None:
     (tmp_path / "logmq.toml").write_text(
         'port = 9090\nauto_create_topics = false\nretention_ms = "7d"\nretention_bytes = -1\nsync = "100ms"\n'
     )
@@ -68,7 +67,7 @@ def test_values_in_the_file_may_be_numbers_truths_or_texts(tmp_path: Path) -> No
     assert (config.retention_bytes, config.sync) == (None, SyncMode.every(100))
 
 
-def test_a_setting_of_several_values_takes_them_from_every_source(tmp_path: Path) -> None:
+def test_a_list_setting_can_come_from_every_source(tmp_path: Path) -> None:
     """Repeated flags and a list in the file mean the same as commas; a list for another setting is an error."""
     expected = (ListenAddress("kafka", "a", 1), ListenAddress("text", "b", 2))
     (tmp_path / "logmq.toml").write_text('listen = ["kafka://a:1", "text://b:2"]')
@@ -83,8 +82,8 @@ def test_a_setting_of_several_values_takes_them_from_every_source(tmp_path: Path
         load_config({}, {})
 
 
-def test_every_setting_takes_its_default_from_every_source(tmp_path: Path) -> None:
-    """Flag, variable and file key exist for each row of the table and read the documented default back."""
+def test_every_setting_has_a_flag_a_variable_and_a_key(tmp_path: Path) -> None:
+    """Each of them accepts the documented default."""
     texts = {name: setting.default_text for name, setting in SETTINGS.items()}
     assert load_config(texts, {}) == Config()
     assert load_config({}, {SETTINGS[name].variable: text for name, text in texts.items()}) == Config()
@@ -92,7 +91,7 @@ def test_every_setting_takes_its_default_from_every_source(tmp_path: Path) -> No
     assert load_config({}, {}) == Config()
 
 
-def test_empty_variables_and_those_of_other_commands_do_not_count() -> None:
+def test_empty_variables_and_client_variables_are_ignored() -> None:
     """An empty LOGMQ_PORT is unset, and LOGMQ_SERVER and LOGMQ_JOB_ID belong to the client commands."""
     environ = {"LOGMQ_PORT": "", "LOGMQ_SERVER": "example.com:1", "LOGMQ_JOB_ID": "0-17", "PATH": "/bin"}
     assert load_config({}, environ) == Config()
@@ -100,7 +99,7 @@ def test_empty_variables_and_those_of_other_commands_do_not_count() -> None:
 
 @pytest.mark.parametrize("service", ["LOGMQ", "LOGMQ_HTTP", "LOGMQ_DATA_DIR"])
 @pytest.mark.parametrize("protocol", ["tcp", "udp", "sctp"])
-def test_the_names_of_kubernetes_services_are_no_settings(service: str, protocol: str) -> None:
+def test_kubernetes_service_variables_are_ignored(service: str, protocol: str) -> None:
     """Every pod gets these variables for each service of its namespace, and a service may well be called `logmq`."""
     address, kind = f"{protocol}://10.0.0.1:9092", protocol.upper()
     links = {
@@ -116,8 +115,8 @@ def test_the_names_of_kubernetes_services_are_no_settings(service: str, protocol
 @pytest.mark.parametrize(
     "variable", ["LOGMQ_PORT", "LOGMQ_PORTS", "LOGMQ_SERVICE", "LOGMQ_PORT_9092", "LOGMQ_HTTP_PORT"]
 )
-def test_what_only_resembles_them_is_still_refused(variable: str) -> None:
-    """Else a mistake in the name or value of a setting would go unnoticed."""
+def test_variables_that_only_resemble_service_variables_are_refused(variable: str) -> None:
+    """Otherwise a typo in the name or value of a setting would go unnoticed."""
     with pytest.raises(InvalidConfig, match=variable):
         load_config({}, {variable: "http://10.0.0.1:9092"})
 
@@ -137,8 +136,8 @@ def test_a_home_directory_is_expanded(monkeypatch: pytest.MonkeyPatch) -> None:
         ("message_timestamp_after_max_ms", "unlimited", 2**63 - 1),
     ],
 )
-def test_other_spellings_of_a_value(name: str, text: str, value: object) -> None:
-    """What other programs call it is understood, and shown in one way."""
+def test_alternative_spellings_of_values_are_accepted(name: str, text: str, value: object) -> None:
+    """For example `WARN` for `warning`, as other programs write it."""
     assert getattr(load_config({name: text}, {}), name) == value
     assert "9223372036854775807" not in SETTINGS[name].default_text
 
@@ -174,8 +173,7 @@ def test_other_spellings_of_a_value(name: str, text: str, value: object) -> None
         ("listen", "amqp://0.0.0.0:9092"),
     ],
 )
-def test_a_value_that_is_not_allowed_names_its_source_and_what_is(name: str, text: str) -> None:
-    """The message of a bad flag holds the flag, the text found and what may stand there instead."""
+def test_an_invalid_value_is_reported_with_its_flag_and_the_allowed_values(name: str, text: str) -> None:
     with pytest.raises(InvalidConfig) as caught:
         load_config({name: text}, {})
     assert (
@@ -183,14 +181,12 @@ def test_a_value_that_is_not_allowed_names_its_source_and_what_is(name: str, tex
     )
 
 
-def test_a_bad_variable_is_named() -> None:
-    """The message names the environment variable."""
+def test_the_error_for_an_invalid_variable_names_it() -> None:
     with pytest.raises(InvalidConfig, match=r"^environment variable LOGMQ_PORT: 'tcp://10\.0\.0\.1' is not allowed"):
         load_config({}, {"LOGMQ_PORT": "tcp://10.0.0.1"})
 
 
-def test_a_bad_key_is_named_with_its_file(tmp_path: Path) -> None:
-    """The message names the file and the key."""
+def test_the_error_for_an_invalid_key_names_it_and_its_file(tmp_path: Path) -> None:
     file = tmp_path / "broker.toml"
     file.write_text("port = 1.5")
     with pytest.raises(InvalidConfig, match=rf"^configuration file {file}, key port: '1.5' is not allowed; expected"):
@@ -198,13 +194,13 @@ def test_a_bad_key_is_named_with_its_file(tmp_path: Path) -> None:
 
 
 def test_an_unknown_variable_is_an_error_with_a_suggestion() -> None:
-    """A misspelt LOGMQ_ variable would otherwise be a setting silently not made."""
+    """Otherwise a misspelt LOGMQ_ variable would be silently ignored."""
     with pytest.raises(InvalidConfig, match=r"LOGMQ_SINC: no such setting; did you mean LOGMQ_SYNC\?"):
         load_config({}, {"LOGMQ_SINC": "always"})
 
 
 def test_an_unknown_key_is_an_error_with_a_suggestion(tmp_path: Path) -> None:
-    """So is a misspelt key of the file; where nothing is close the message says where to look."""
+    """If no setting has a similar name, the message names the page that lists them."""
     file = tmp_path / "logmq.toml"
     file.write_text('data-dir = "x"')
     with pytest.raises(InvalidConfig, match=r"key data-dir: no such setting; did you mean data_dir\?"):
@@ -222,8 +218,8 @@ def test_an_unknown_key_is_an_error_with_a_suggestion(tmp_path: Path) -> None:
         (b"[server]\nport = 1", "key server: settings belong at the top level, without [server]"),
     ],
 )
-def test_a_file_that_cannot_be_understood_is_an_error(tmp_path: Path, content: bytes, message: str) -> None:
-    """Broken TOML, bytes that are no text, and tables are reported with the file's name."""
+def test_an_unparsable_file_is_an_error(tmp_path: Path, content: bytes, message: str) -> None:
+    """Invalid TOML, invalid text and TOML tables are reported with the file's name."""
     (tmp_path / "logmq.toml").write_bytes(content)
     with pytest.raises(InvalidConfig, match=re.escape(message)) as caught:
         load_config({}, {})
@@ -231,7 +227,7 @@ def test_a_file_that_cannot_be_understood_is_an_error(tmp_path: Path, content: b
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_from_windows_is_read_as_its_editor_shows_it(tmp_path: Path, encoding: str) -> None:
+def test_reads_files_saved_by_windows_editors(tmp_path: Path, encoding: str) -> None:
     """Notepad writes a byte-order mark, PowerShell UTF-16, both CRLF."""
     (tmp_path / "logmq.toml").write_bytes('# für uns\r\nport = 9350\r\ndata_dir = "ä"\r\n'.encode(encoding))
     config = load_config({}, {})
@@ -246,15 +242,14 @@ def test_a_file_in_an_unknown_encoding_says_how_to_save_it(tmp_path: Path, encod
         load_config({}, {})
 
 
-def test_a_file_that_was_asked_for_must_be_there() -> None:
-    """`--config` with a path that does not exist stops the start."""
+def test_a_missing_file_named_by_config_is_an_error() -> None:
     with pytest.raises(InvalidConfig, match=r"configuration file nowhere\.toml: No such file or directory"):
         load_config({}, {}, Path("nowhere.toml"))
 
 
 @given(st.sampled_from(sorted(SETTINGS)), st.text())
-def test_any_text_is_a_value_or_an_invalid_config(name: str, text: str) -> None:
-    """No text crashes the reading of a setting: it is a value that reads back, or an InvalidConfig."""
+def test_any_text_is_parsed_or_raises_invalid_config(name: str, text: str) -> None:
+    """A value that is accepted can be shown and parsed again."""
     try:
         value = getattr(load_config({name: text}, {}), name)
     except InvalidConfig:

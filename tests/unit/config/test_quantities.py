@@ -1,4 +1,4 @@
-"""Times and sizes: which texts are read, and that what is shown reads back."""
+"""Parsing and formatting durations and sizes."""
 
 from __future__ import annotations
 
@@ -46,21 +46,21 @@ def test_a_duration_takes_a_unit_or_counts_milliseconds(text: str, duration_ms: 
     ],
 )
 def test_a_size_takes_a_unit_or_counts_bytes(text: str, size: int) -> None:
-    """KiB and its kin count in 1024s, KB and its kin in 1000s; a plain number is bytes."""
+    """KiB, MiB and so on are powers of 1024, and KB, MB and so on powers of 1000. A plain number is bytes."""
     assert parse_size(text) == size
 
 
 @pytest.mark.parametrize(
     "text", ["", " ", "x", "ms", "1 week", "1e3", "0x10", "1.0001s", "--1", "1_000", "٣", "9" * 30, "1s\n"]
 )
-def test_what_is_not_a_quantity_is_refused(text: str) -> None:
-    """Nothing is guessed: other spellings of numbers, unknown units and fractions of a millisecond are errors."""
+def test_a_malformed_duration_is_refused(text: str) -> None:
+    """This includes other notations of numbers, unknown units and fractions of a millisecond."""
     with pytest.raises(ValueError):
         parse_duration(text)
 
 
 @given(st.integers(min_value=0, max_value=(1 << 63) - 1))
-def test_a_shown_quantity_reads_back_exactly(quantity: int) -> None:
+def test_durations_and_sizes_round_trip(quantity: int) -> None:
     """What is printed for a time or size can be written into a file again without a change."""
     assert parse_duration(show_duration(quantity)) == quantity
     assert parse_size(show_size(quantity)) == quantity

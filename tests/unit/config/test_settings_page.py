@@ -1,4 +1,4 @@
-"""docs/reference/settings.md is true."""
+"""docs/reference/settings.md matches the settings in the code."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ def cells(setting: Setting[Any]) -> list[str]:
     return [f"`{setting.name}`", f"`{setting.default_text}`", takes, setting.meaning]
 
 
-def test_the_page_lists_every_setting_as_it_is() -> None:
-    """docs/reference/settings.md has exactly the broker's settings, in order, with default, values and meaning."""
+def test_the_page_lists_every_broker_setting() -> None:
+    """They are in order, each with its default, values and meaning."""
     of_topics = {each.default for each in TOPIC_SETTINGS.values()}
     assert table("The broker") == [cells(each) for each in SETTINGS.values() if each.name not in of_topics]
 
 
-def test_the_page_lists_every_topic_setting_as_it_is() -> None:
+def test_the_page_lists_every_topic_setting() -> None:
     """The page has exactly the topic settings, in order, each with the broker setting that gives its default."""
     assert table("Topics") == [[f"`{each.name}`", *cells(SETTINGS[each.default])] for each in TOPIC_SETTINGS.values()]
     assert all(each.kind is SETTINGS[each.default].kind for each in TOPIC_SETTINGS.values())
 
 
-def test_the_unit_of_a_plain_number_is_in_the_name() -> None:
-    """The page has no column for it."""
+def test_the_name_of_a_setting_ends_with_its_unit() -> None:
+    """The page relies on this, and has no column for the unit."""
     assert all(each.name.endswith(f"_{each.kind.unit}") for each in SETTINGS.values() if each.kind.unit)
 
 
@@ -49,8 +49,7 @@ def test_the_page_lists_every_ignored_setting() -> None:
     assert re.findall("`(.*?)`", names) == list(IGNORED_SETTINGS)
 
 
-def test_the_pages_example_is_a_configuration_file(tmp_path: Path) -> None:
-    """The example of docs/reference/settings.md can be used as it stands."""
+def test_the_example_on_the_page_is_a_valid_configuration_file(tmp_path: Path) -> None:
     example = DOCS.read_text().split("```toml\n")[1].split("```")[0]
     (tmp_path / "logmq.toml").write_text(example)
     config = load_config({}, {}, tmp_path / "logmq.toml")

@@ -1,4 +1,4 @@
-"""The sync modes show what selects them."""
+"""How sync modes are printed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a topic may have of its own, and what holds for it."""
+"""Parsing the settings of a topic, and combining them with the broker's."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from logmq.model import TopicSettings
 
 
 def test_topic_settings_are_read_by_kafkas_names() -> None:
-    """Units are accepted; -1 and none take the limit off retention."""
+    """Units are accepted. For retention, -1 and `none` mean no limit."""
     texts = {"retention.ms": "7d", "retention.bytes": "-1", "segment.bytes": "64MiB", "max.message.bytes": "1000"}
     assert parse_topic_settings(texts) == {
         "retention.ms": 604_800_000,
@@ -41,7 +41,7 @@ def test_topic_settings_are_read_by_kafkas_names() -> None:
         ("", ""),
     ],
 )
-def test_an_impossible_topic_setting_is_refused_by_name(name: str, text: str) -> None:
+def test_an_invalid_topic_setting_is_refused_with_its_name(name: str, text: str) -> None:
     """Unknown names and values out of range raise InvalidSetting with the name and the reason."""
     with pytest.raises(InvalidSetting) as caught:
         parse_topic_settings({name: text})
@@ -49,15 +49,15 @@ def test_an_impossible_topic_setting_is_refused_by_name(name: str, text: str) ->
     assert "only retention.ms" in caught.value.reason or "; expected " in caught.value.reason
 
 
-def test_a_topics_own_values_lie_over_the_brokers() -> None:
-    """Only what was set for the topic differs from the broker's settings; None there is without limit."""
+def test_topic_settings_override_the_brokers() -> None:
+    """An override of None means no limit."""
     config = Config(retention_ms=5, retention_bytes=6, segment_size_bytes=7000, message_size_max_bytes=8)
     assert topic_settings(config, {}) == TopicSettings(5, 6, 7000, 8)
     assert topic_settings(config, {"retention.ms": None, "segment.bytes": 9000}) == TopicSettings(None, 6, 9000, 8)
 
 
-def test_values_that_were_stored_as_texts() -> None:
-    """Settings that had no effect yet when they were stored take effect."""
+def test_overrides_stored_as_text_by_older_versions_take_effect() -> None:
+    """Those versions stored such settings but ignored them."""
     settings = topic_settings(Config(), {"message.timestamp.after.max.ms": "7200000", "flush.ms": "1"})
     assert settings.message_timestamp_after_max_ms == 7_200_000
 

@@ -1,4 +1,4 @@
-"""Avro: fastavro writes, we read."""
+"""Decoding Avro that fastavro has written."""
 
 from __future__ import annotations
 
@@ -75,18 +75,18 @@ def logical(kind: str, logical_type: str, /, **more: Any) -> dict[str, Any]:
         (logical("int", "nobody-knows"), 5, 5),
     ],
 )  # fmt: skip
-def test_values(schema: Any, value: Any, shown: Any) -> None:
-    """Every type comes out as people write it, and as JSON and JavaScript can hold it."""
+def test_decodes_every_avro_type(schema: Any, value: Any, shown: Any) -> None:
+    """The result is readable, and fits into JSON and JavaScript's numbers."""
     assert read(schema, written(schema, value)) == shown
 
 
-def test_a_uuid_of_sixteen_bytes() -> None:
-    """As Avro 1.12 has it beside that of a string."""
+def test_decodes_a_uuid_stored_as_sixteen_bytes() -> None:
+    """Avro 1.12 allows this as well as a string."""
     assert read(logical("fixed", "uuid", name="U", size=16), ID.bytes) == str(ID)
 
 
-def test_types_of_other_schemas() -> None:
-    """A type may be defined in a schema that this one refers to, in a namespace of its own or in the same."""
+def test_types_can_come_from_referenced_schemas() -> None:
+    """Their names may be written with or without the namespace."""
     customer = {"type": "record", "name": "Customer", "namespace": "shop", "fields": [{"name": "id", "type": "int"}]}
     order = {
         "type": "record", "name": "shop.Order",
@@ -112,8 +112,8 @@ def test_types_of_other_schemas() -> None:
         ({"type": "record", "name": "R", "fields": [{"name": "r", "type": "R"}]}, b"", "levels deep"),
     ],
 )
-def test_data_of_another_schema_or_an_attacker(schema: Any, data: bytes, reason: str) -> None:
-    """It is refused with the reason, before it takes much memory or the whole stack."""
+def test_mismatched_or_malicious_data_is_refused(schema: Any, data: bytes, reason: str) -> None:
+    """The error gives the reason, and comes before memory or the stack runs out."""
     with pytest.raises(UndecodablePayload, match=reason):
         read(schema, data)
 
@@ -131,15 +131,14 @@ def test_data_of_another_schema_or_an_attacker(schema: Any, data: bytes, reason:
         (5, "where a type has to be"),
     ],
 )
-def test_schemas_that_are_none(schema: Any, reason: str) -> None:
+def test_an_invalid_schema_is_refused(schema: Any, reason: str) -> None:
     """The message names the part at fault."""
     with pytest.raises(UndecodablePayload, match=reason):
         parse_avro(json.dumps(schema))
 
 
 @given(data=st.binary(max_size=200), number=st.integers(0, 3))
-def test_any_bytes(data: bytes, number: int) -> None:
-    """Whatever the bytes are, they are decoded or refused."""
+def test_arbitrary_bytes_are_decoded_or_refused(data: bytes, number: int) -> None:
     schema = (
         TREE,
         {"type": "map", "values": ["null", "string", "double", "bytes"]},
@@ -179,14 +178,12 @@ SCHEMAS = st.recursive(
 
 
 @given(schema=SCHEMAS, data=st.binary(max_size=30))
-def test_any_schema(schema: Any, data: bytes) -> None:
-    """A schema that makes no sense is refused, or decodes something."""
+def test_an_arbitrary_schema_is_usable_or_refused(schema: Any, data: bytes) -> None:
     with contextlib.suppress(UndecodablePayload):
         json.dumps(read(schema, data), default=bytes.hex)
 
 
-def test_as_deep_as_may_be() -> None:
-    """The last level that is allowed can still be decoded."""
+def test_decodes_a_value_at_the_depth_limit() -> None:
     depth = DECODED_DEPTH_MAX // 2 - 1  # each node is a record and a list
     found = read(TREE, b"\x02" * depth + b"\0" * (depth + 1))
     for _ in range(depth):

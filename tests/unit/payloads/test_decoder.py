@@ -1,4 +1,4 @@
-"""Records to what people see of them: which encoding counts, where schemas come from, and what goes wrong there."""
+"""Decoding records for display: choosing the encoding, fetching schemas, and reporting failures."""
 
 from __future__ import annotations
 
@@ -66,13 +66,12 @@ def decoder_for(registry: SchemaRegistry | None = None, schema_dir: Path | None 
         (b"\xff", "binary", binary(b"\xff")),
     ],
 )
-async def test_detection(data: bytes | None, encoding: str, value: Any) -> None:
-    """Without settings, text is text and the rest is binary."""
+async def test_detects_text_and_binary(data: bytes | None, encoding: str, value: Any) -> None:
     assert await decode(decoder_for(), data) == DecodedPayload(value, encoding)
 
 
-async def test_detection_of_json_and_msgpack() -> None:
-    """Objects and lists are JSON, also behind the number of a schema. MessagePack is only what says so."""
+async def test_detects_json_by_content_and_msgpack_by_header() -> None:
+    """Objects and lists count as JSON, also after a schema id."""
     for data in (b'{"a": 1}', framed(7, b'{"a": 1}')):
         found = await decode(decoder_for(), data)
         assert (found.value, found.encoding, found.problem) == ({"a": 1}, "json", None)
@@ -81,14 +80,13 @@ async def test_detection_of_json_and_msgpack() -> None:
     assert found == DecodedPayload({"a": 1}, "msgpack")
 
 
-async def test_a_registry_that_is_not_set() -> None:
-    """A record that names a schema says what is missing."""
+async def test_a_schema_id_without_a_registry_names_the_missing_setting() -> None:
     found = await decode(decoder_for(), framed(7, FIVE))
     assert (found.encoding, found.problem) == ("binary", "id 7 of a schema registry wrote it; set schema_registry")
 
 
-async def test_records_of_serializers() -> None:
-    """The schema's number is in the value or in a header; each schema is asked for once."""
+async def test_decodes_records_of_confluents_serializers() -> None:
+    """The schema id is in the value or in a header. Each schema is fetched only once."""
     async with schema_registry() as registry:
         registry.add(ORDER)
         decoder = decoder_for(registry)
@@ -100,8 +98,8 @@ async def test_records_of_serializers() -> None:
         assert registry.asked == ["/schemas/ids/1", f"/schemas/guids/{guid}"]
 
 
-async def test_json_and_protobuf_of_a_registry() -> None:
-    """Each type of schema has its own encoding. Protobuf's are asked for as descriptors, with what they import."""
+async def test_decodes_json_and_protobuf_with_schemas_from_a_registry() -> None:
+    """Protobuf schemas are fetched as descriptors."""
     async with schema_registry() as registry:
         registry.add({"title": "Order"}, schema_type="JSON")
         registry.add(in_registry(SHOP), schema_type="PROTOBUF")
@@ -115,8 +113,8 @@ async def test_json_and_protobuf_of_a_registry() -> None:
         assert registry.asked[1:] == ["/schemas/ids/2", "/schemas/ids/2?format=serialized"]
 
 
-async def test_references() -> None:
-    """Schemas that a schema refers to are fetched, and those that these refer to, each once; also soft-deleted ones."""
+async def test_referenced_schemas_are_fetched_recursively() -> None:
+    """Each is fetched once, even if it is soft-deleted."""
     async with schema_registry() as registry:
         registry.add({"type": "enum", "name": "Land", "symbols": ["DE"]}, "a/land")
         land = {"name": "Land", "subject": "a/land", "version": 1}
@@ -134,8 +132,8 @@ async def test_references() -> None:
         assert registry.asked == ["/schemas/ids/3", *references]
 
 
-async def test_a_schema_that_is_not_there() -> None:
-    """The value is shown as it is stored, with the reason; some seconds later the registry is asked again."""
+async def test_a_missing_schema_is_reported_and_retried_later() -> None:
+    """Meanwhile the value is shown as it is stored."""
     clock = MovedClock()
     async with schema_registry() as registry:
         decoder = decoder_for(registry, clock=clock)
@@ -168,8 +166,8 @@ def answer(head: str, body: str = "") -> bytes:
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{", "closed the connection"),
     ],
 )
-async def test_what_is_no_registry(canned: bytes, reason: str) -> None:
-    """Whatever answers, the reason is with the record, and no other address is asked."""
+async def test_an_invalid_registry_response_is_reported_with_the_record(canned: bytes, reason: str) -> None:
+    """Redirects are not followed."""
     async with schema_registry() as registry:
         registry.canned = canned
         found = await decode(decoder_for(registry), framed(1, FIVE))
@@ -177,8 +175,8 @@ async def test_what_is_no_registry(canned: bytes, reason: str) -> None:
         assert reason in (found.problem or "")
 
 
-async def test_a_dead_registry_is_left_alone() -> None:
-    """After a failure, schemas fail at once for some seconds, whatever their number."""
+async def test_a_failing_registry_is_not_asked_again_at_once() -> None:
+    """For some seconds, lookups of any schema fail without a request."""
     async with schema_registry() as registry:
         registry.canned = answer("503 Busy")
         decoder = decoder_for(registry)
@@ -187,15 +185,16 @@ async def test_a_dead_registry_is_left_alone() -> None:
         assert len(registry.asked) == 1
 
 
-async def test_a_registry_that_cannot_be_reached() -> None:
-    """Nobody listens there."""
+async def test_an_unreachable_registry_is_reported() -> None:
     async with schema_registry() as registry:
         pass
     assert "cannot be reached: Connect" in ((await decode(decoder_for(registry), framed(1, FIVE))).problem or "")
 
 
-async def test_what_nobody_foresaw(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    """A bug or an odd host name is in the log, and costs no more than the record that met it."""
+async def test_an_unexpected_error_affects_only_its_record(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It is logged with its traceback."""
     found = await decode(Decoder(MovedClock(), "http://a..b", None, None), framed(1, FIVE))
     assert (found.encoding, found.problem) == ("binary", UNEXPECTED)
     monkeypatch.setattr(AvroSchema, "decode", lambda *_: 1 // 0)
@@ -205,8 +204,8 @@ async def test_what_nobody_foresaw(monkeypatch: pytest.MonkeyPatch, caplog: pyte
     assert [record.exc_info is not None for record in caplog.records] == [True, True]
 
 
-async def test_login_and_path() -> None:
-    """User and password of the address are sent, never shown; requests go below its path."""
+async def test_the_registry_url_may_have_a_login_and_a_path() -> None:
+    """The login is sent, but never shown in a message."""
     async with schema_registry() as registry:
         address = registry.address.replace("//", "//key:a%40b@") + "/apis/v7/"
         found = await decode(Decoder(MovedClock(), address, None, None), framed(1, FIVE))
@@ -215,7 +214,7 @@ async def test_login_and_path() -> None:
         assert found.problem == f"{registry.address}/apis/v7 has no schema 1"
 
 
-async def test_tls(tmp_path: Path) -> None:
+async def test_the_certificate_of_the_registry_is_verified(tmp_path: Path) -> None:
     """The registry's certificate must be signed by the given authority."""
     authority = Authority(tmp_path)
     pair = authority.sign("localhost")
@@ -230,8 +229,8 @@ async def test_tls(tmp_path: Path) -> None:
         assert "certificate verify failed" in ((await decode(strict, framed(1, FIVE))).problem or "")
 
 
-async def test_schema_files(tmp_path: Path) -> None:
-    """A file is read again when it changes, and may be for records of serializers, too."""
+async def test_decodes_with_schema_files(tmp_path: Path) -> None:
+    """A changed file is read again. A value may begin with a schema id."""
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))
     decoder = decoder_for(schema_dir=tmp_path)
     for data in (FIVE, framed(7, FIVE)):
@@ -245,7 +244,7 @@ async def test_schema_files(tmp_path: Path) -> None:
         assert found == DecodedPayload({"sku": "x", "count": 0}, "protobuf", "shop.Order.Line, shop.desc")
 
 
-async def test_types_in_other_files(tmp_path: Path) -> None:
+async def test_avro_types_can_be_defined_in_other_files(tmp_path: Path) -> None:
     """A type that a schema file does not define is looked for in the file of its name."""
     fields = [{"name": "by", "type": "shop.Customer"}]
     (tmp_path / "order.avsc").write_text(json.dumps({"type": "record", "name": "Order", "fields": fields}))
@@ -263,7 +262,7 @@ async def test_types_in_other_files(tmp_path: Path) -> None:
         (b'{"type": "shop.Customer"}', "and there is no file shop.Customer.avsc"),
     ],
 )
-async def test_bad_schema_files(tmp_path: Path, content: bytes | None, reason: str) -> None:
+async def test_an_invalid_schema_file_is_reported(tmp_path: Path, content: bytes | None, reason: str) -> None:
     """The message names the file and the cause."""
     if content is not None:
         (tmp_path / "order.avsc").write_bytes(content)
@@ -273,14 +272,14 @@ async def test_bad_schema_files(tmp_path: Path, content: bytes | None, reason: s
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-async def test_schema_files_of_windows(tmp_path: Path, encoding: str) -> None:
-    """Byte-order marks, UTF-16 and line ends of Windows are fine."""
+async def test_reads_schema_files_saved_on_windows(tmp_path: Path, encoding: str) -> None:
+    """Byte-order marks, UTF-16 and CRLF are accepted."""
     (tmp_path / "order.avsc").write_bytes(json.dumps(ORDER, indent=1).replace("\n", "\r\n").encode(encoding))
     assert (await decode(decoder_for(schema_dir=tmp_path), FIVE, "avro:order.avsc")).value == {"id": 5}
 
 
-async def test_one_bomb_among_others() -> None:
-    """A value that would fill the answer is shown as it is stored; the others have their room."""
+async def test_an_oversized_value_does_not_keep_others_from_being_decoded() -> None:
+    """It is shown as it is stored."""
     async with schema_registry() as registry:
         registry.add({"type": "array", "items": "null"})
         bomb, small = framed(1, b"\x80\x80\x80\x80\x02"), framed(1, b"\x02\0")
@@ -290,8 +289,7 @@ async def test_one_bomb_among_others() -> None:
         assert "larger than" in (found[1].problem or "")
 
 
-async def test_readers_at_the_same_time_share_a_request() -> None:
-    """Who comes while a schema is fetched waits for it."""
+async def test_concurrent_readers_share_one_schema_request() -> None:
     async with schema_registry() as registry:
         registry.add(ORDER)
         decoder = decoder_for(registry)
@@ -299,8 +297,8 @@ async def test_readers_at_the_same_time_share_a_request() -> None:
         assert len(registry.asked) == 1
 
 
-async def test_a_json_schema_checks(tmp_path: Path) -> None:
-    """What does not match is shown with the reason and the place. Schemas may refer to files beside them."""
+async def test_json_is_validated_against_its_schema(tmp_path: Path) -> None:
+    """A mismatch is shown with its reason and path. Schemas may refer to files in the same directory."""
     (tmp_path / "id.json").write_text('{"type": "integer"}')
     schema = {
         "title": "Order",
@@ -328,8 +326,8 @@ async def test_a_json_schema_checks(tmp_path: Path) -> None:
         ("{", "not JSON"),
     ],
 )
-async def test_bad_json_schemas(tmp_path: Path, content: str, reason: str) -> None:
-    """The message says what is wrong, and no address is asked."""
+async def test_an_invalid_json_schema_is_reported(tmp_path: Path, content: str, reason: str) -> None:
+    """The message says what is wrong. A reference to a URL is not fetched."""
     (tmp_path / "order.json").write_text(content)
     found = await decode(decoder_for(schema_dir=tmp_path), b"{}", "json:order.json")
     assert reason in (found.problem or "")
@@ -344,15 +342,14 @@ async def test_bad_json_schemas(tmp_path: Path, content: str, reason: str) -> No
         lambda body: b"HTTP/1.1 103 Early Hints\r\n\r\n" + answer("200 OK", body.decode()),
     ],
 )
-async def test_every_way_to_end_an_answer(framing: Any) -> None:
-    """Jetty ends a large one by closing the connection."""
+async def test_reads_registry_responses_with_any_http_framing(framing: Any) -> None:
+    """Jetty ends a large response by closing the connection."""
     async with schema_registry() as registry:
         registry.canned = framing(json.dumps({"schema": json.dumps({**ORDER, "doc": "x" * 20_000})}).encode())
         assert (await decode(decoder_for(registry), framed(1, FIVE))).value == {"id": 5}
 
 
-async def test_an_answer_that_is_too_large() -> None:
-    """It is not read to its end."""
+async def test_an_oversized_registry_response_is_refused() -> None:
     async with schema_registry() as registry:
         registry.canned = b"HTTP/1.1 200 OK\r\n\r\n" + b" " * 4_300_000
         assert "has more than 4194304 bytes" in ((await decode(decoder_for(registry), framed(1, FIVE))).problem or "")
@@ -368,8 +365,8 @@ async def test_a_forbidden_schema_does_not_block_others() -> None:
         assert (await decode(decoder, framed(2, FIVE))).value == {"id": 5}
 
 
-async def test_the_last_header_counts() -> None:
-    """A record that was read and sent on has the header of each serializer. It may have a GUID or an id."""
+async def test_the_last_schema_id_header_wins() -> None:
+    """A forwarded record has one from each serializer. It may hold a GUID or an id."""
     async with schema_registry() as registry:
         registry.add("int")
         registry.add(ORDER)
@@ -383,7 +380,7 @@ async def test_the_last_header_counts() -> None:
 
 
 @pytest.mark.parametrize("schema", ['"bytes"', '{"type": "bytes"}'])
-async def test_bytes_have_no_length_behind_a_schema_id(tmp_path: Path, schema: str) -> None:
+async def test_avro_bytes_have_no_length_prefix_after_a_schema_id(tmp_path: Path, schema: str) -> None:
     """Confluent's serializers write them as they are; plain Avro has the length first."""
     (tmp_path / "bytes.avsc").write_text(schema)
     async with schema_registry() as registry:
@@ -416,8 +413,8 @@ def single_object(schema: Any, value: Any) -> bytes:
 
 
 @pytest.mark.parametrize("encoding", ["auto", "avro:shipment.avsc", "avro:order.avsc"])
-async def test_single_objects(tmp_path: Path, encoding: str) -> None:
-    """The fingerprint selects among the files, whichever one the topic names. A type may be in a file of its own."""
+async def test_single_object_encoding_finds_its_schema_by_fingerprint(tmp_path: Path, encoding: str) -> None:
+    """All schema files are searched, whichever one the topic names."""
     state = SHIPMENT["fields"][1]
     (tmp_path / "other.State.avsc").write_text(json.dumps(state["type"]))
     (tmp_path / "shipment.avsc").write_text(json.dumps(SHIPMENT).replace(json.dumps(state["type"]), '"other.State"'))
@@ -434,8 +431,8 @@ async def test_single_objects(tmp_path: Path, encoding: str) -> None:
     assert "set schema_dir" in ((await decode(decoder_for(), data, encoding)).problem or "")
 
 
-async def test_avro_that_only_looks_like_a_single_object(tmp_path: Path) -> None:
-    """The number -98 is written as C3 01."""
+async def test_plain_avro_is_not_mistaken_for_single_object_encoding(tmp_path: Path) -> None:
+    """The number -98 is written as C3 01, which is also the marker of that encoding."""
     (tmp_path / "pair.avsc").write_text(
         json.dumps({**ORDER, "fields": [*ORDER["fields"], {"name": "x", "type": "double"}]})
     )
@@ -443,7 +440,7 @@ async def test_avro_that_only_looks_like_a_single_object(tmp_path: Path) -> None
     assert found.value == {"id": -98, "x": 0}
 
 
-async def test_type_names_stay_in_the_directory(tmp_path: Path) -> None:
+async def test_a_type_name_cannot_lead_out_of_the_schema_directory(tmp_path: Path) -> None:
     """A name that is a path is refused, whether or not there is such a file."""
     (inside := tmp_path / "schemas").mkdir()
     for name in ("../secret", str(tmp_path / "secret"), "..\\secret", "x" * 300):
@@ -464,8 +461,8 @@ async def test_type_names_stay_in_the_directory(tmp_path: Path) -> None:
         ("order.avsc", "{", "avro"),
     ],
 )
-def test_the_kind_of_a_schema_file(tmp_path: Path, file: str, content: str, name: str) -> None:
-    """The command line takes a file without being told what it is."""
+def test_detects_the_kind_of_a_schema_file(tmp_path: Path, file: str, content: str, name: str) -> None:
+    """The command line relies on this for `--schema`."""
     (tmp_path / file).write_text(content, encoding="utf-8")
     assert SchemaFiles(tmp_path).encoding_of(file) == PayloadEncoding(name, file)
 
@@ -473,8 +470,8 @@ def test_the_kind_of_a_schema_file(tmp_path: Path, file: str, content: str, name
 @pytest.mark.parametrize(
     "draft", ["http://json-schema.org/draft-04/schema#", "https://json-schema.org/draft/2020-12/schema"]
 )
-async def test_the_place_of_an_error_among_alternatives(tmp_path: Path, draft: str) -> None:
-    """It is found through references, and a schema that refers to an alternative still checks."""
+async def test_validation_errors_inside_alternatives_have_their_path(tmp_path: Path, draft: str) -> None:
+    """This also works through references, including one to a single alternative."""
     line = {"properties": {"note": {"anyOf": [{"type": "string"}, {"type": "null"}]}, "count": {"minimum": 1}}}
     schema = {"$schema": draft, "definitions": {"line": line}, "items": {"$ref": "#/definitions/line"}}
     (tmp_path / "lines.json").write_text(json.dumps(schema))

@@ -1,4 +1,4 @@
-"""Small values that stand for large ones: the answer, the work and the memory are limited."""
+"""Small inputs that expand to large values: the response, the work and the memory are limited."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def array_file(directory: Path, items: Any) -> str:
     ],
     ids=["enum", "decimal", "escapes"],
 )
-async def test_the_size_of_avro_as_json_counts(tmp_path: Path, items: Any, item: bytes) -> None:
+async def test_the_limit_applies_to_the_json_size_of_avro(tmp_path: Path, items: Any, item: bytes) -> None:
     """A thousand items of some 200 characters are too many, a hundred are not."""
     few, many = await decode(
         tmp_path, array_file(tmp_path, items), *[varint(n) + item * n + b"\0" for n in (100, 1000)]
@@ -62,8 +62,8 @@ async def test_the_size_of_avro_as_json_counts(tmp_path: Path, items: Any, item:
     assert "larger than" in (many.problem or "")
 
 
-async def test_the_names_of_protobuf_enums_count(tmp_path: Path) -> None:
-    """One byte chooses one of any length."""
+async def test_protobuf_enum_names_count_against_the_limit(tmp_path: Path) -> None:
+    """One byte can select a name of any length."""
     file = descriptor_pb2.FileDescriptorProto(name="a.proto", syntax="proto3")
     file.enum_type.add(name="E").value.add(name="S" * 200, number=0)
     file.message_type.add(name="M").field.add(name="e", number=1, label=3, type=14, type_name=".E")
@@ -73,7 +73,7 @@ async def test_the_names_of_protobuf_enums_count(tmp_path: Path) -> None:
     assert "larger than" in (many.problem or "")
 
 
-async def test_refused_values_use_up_the_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_values_that_fail_to_decode_use_up_the_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A hundred values that fail at their end are little more work than one."""
     taken: list[int] = []
     take = AvroInput.take
@@ -83,15 +83,17 @@ async def test_refused_values_use_up_the_room(tmp_path: Path, monkeypatch: pytes
     assert len(taken) == 5_000
 
 
-async def test_parsers_do_not_make_what_has_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_msgpack_that_could_exceed_the_budget_is_not_parsed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each byte of MessagePack may be a map."""
     monkeypatch.setattr(msgspec.msgpack, "decode", lambda _: pytest.fail("it was parsed"))
     (found,) = await decode(tmp_path, "msgpack", b"\xdc\x27\x10" + b"\x80" * 10_000)
     assert "larger than" in (found.problem or "")
 
 
-async def test_cancelled_readers_leave_no_work_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only some of them had a thread, and these give up within their first value."""
+async def test_cancelling_readers_stops_their_decoding(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those that have a thread give up within their first value, and the others never start."""
     begun, ended, cancelled = threading.Semaphore(0), threading.Semaphore(0), threading.Event()
     results: list[Any] = []
     real = AvroSchema.decode

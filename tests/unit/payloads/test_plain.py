@@ -21,14 +21,14 @@ from logmq.payloads.budget import DecodingBudget, UndecodablePayload
         (b'{"id": 9007199254740993, "n": 5}', b'{"id":"9007199254740993","n":5}'),
     ],
 )
-def test_json(written: bytes, shown: bytes) -> None:
-    """It stays as it is written, on one line; only numbers that JavaScript would round become text."""
+def test_json_is_compacted_but_otherwise_unchanged(written: bytes, shown: bytes) -> None:
+    """Only numbers that JavaScript would round become strings."""
     assert msgspec.json.encode(plain.json(written, DecodingBudget())) == shown
 
 
 @pytest.mark.parametrize("written", [b"{", b"", b"\xff", b'{"a":"\xff"}', b"[" * 100_000])
-def test_what_is_no_json(written: bytes) -> None:
-    """It is refused, however deep."""
+def test_invalid_json_is_refused(written: bytes) -> None:
+    """So is JSON that is nested too deeply."""
     with pytest.raises(UndecodablePayload, match="JSON"):
         plain.json(written, DecodingBudget())
 
@@ -45,20 +45,19 @@ def test_what_is_no_json(written: bytes) -> None:
         (msgspec.msgpack.Ext(5, b"ab"), {"extension": 5, "base64": b"ab"}),
     ],
 )
-def test_msgpack(value: Any, shown: Any) -> None:
-    """Whatever MessagePack can hold, JSON can show."""
+def test_msgpack_is_converted_to_json_values(value: Any, shown: Any) -> None:
     assert plain.msgpack(msgspec.msgpack.encode(value), DecodingBudget()) == shown
 
 
 @pytest.mark.parametrize("written", [b"", b"\xc1", b"\x01\x02", b"\x91" * 5000 + b"\x01", b"\xdd\xff\xff\xff\xff"])
-def test_what_is_no_msgpack(written: bytes) -> None:
-    """It is refused, however deep or large it says to be."""
+def test_invalid_msgpack_is_refused(written: bytes) -> None:
+    """So is data that is nested too deeply or claims a huge size."""
     with pytest.raises(UndecodablePayload, match="MessagePack"):
         plain.msgpack(written, DecodingBudget())
 
 
-def test_numbers_of_kafkas_serializers() -> None:
-    """They have the highest byte first, and only some sizes."""
+def test_decodes_the_numbers_of_kafkas_serializers() -> None:
+    """They are big-endian. A size such as 3 bytes is refused."""
     assert plain.integer(struct.pack(">i", -7), DecodingBudget()) == -7
     assert plain.integer(struct.pack(">q", 2**60), DecodingBudget()) == str(2**60)
     assert plain.float_number(struct.pack(">d", 0.1), DecodingBudget()) == 0.1
@@ -72,6 +71,6 @@ def test_numbers_of_kafkas_serializers() -> None:
     ("data", "is_text"),
     [(b"Garc\xc3\xada\n\t", True), (b"\x1b[31mred", True), (b"", True), (b"\0a", False), (b"\xff", False)],
 )
-def test_what_people_could_have_written(data: bytes, is_text: bool) -> None:
-    """UTF-8 without control characters, but for those of lines and colours."""
+def test_text_is_utf8_without_control_characters(data: bytes, is_text: bool) -> None:
+    """Line ends, tabs and colour codes are allowed."""
     assert plain.is_text(data) is is_text

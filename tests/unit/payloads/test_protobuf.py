@@ -1,4 +1,4 @@
-"""Protobuf, by the descriptors of registries and of protoc."""
+"""Decoding Protobuf with descriptors from a registry or from protoc."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def read(**fields: Any) -> Any:
     return ORDER.decode(message("shop.Order", **fields), DecodingBudget())
 
 
-def test_all_kinds_of_fields() -> None:
+def test_decodes_every_kind_of_field() -> None:
     """Fields have the names of the schema; numbers, enums, times and bytes are shown as in other encodings."""
     assert read(
         id=2**60, lines=[{"sku": "x", "count": 3}], state=1, at=timestamp_pb2.Timestamp(seconds=5), prices={"a": 0.5},
@@ -32,8 +32,8 @@ def test_all_kinds_of_fields() -> None:
     }  # fmt: skip
 
 
-def test_zeros_and_missing_fields() -> None:
-    """A field that cannot be missing is shown even if it is zero; one that is missing is left out."""
+def test_unset_fields_are_zero_or_left_out() -> None:
+    """They are left out only if the schema can tell unset from zero."""
     assert read(id=1) == {"id": 1, "lines": [], "state": "NEW", "prices": {}, "raw": {"base64": b""}}
 
 
@@ -52,14 +52,14 @@ def test_values_that_the_schema_does_not_know() -> None:
         (b"\x04\x02\x00", "shop.Order.Line", {"sku": "x", "count": 0}),
     ],
 )
-def test_message_indexes(indexes: bytes, name: str, shown: Any) -> None:
-    """They lead to the message type, through the types around it; a zero stands for the first one."""
+def test_message_indexes_select_the_message_type(indexes: bytes, name: str, shown: Any) -> None:
+    """They lead through nested types. A single zero means the first type."""
     fields = {"shop.Other": {}, "shop.Order": {"id": 5}, "shop.Order.Line": {"sku": "x"}}[name]
     schema, data = parse_registered(in_registry(SHOP), []), indexes + message(name, **fields)
     assert (schema.decode(data, DecodingBudget()), schema.type_of(data)) == (shown, name)
 
 
-def test_imports() -> None:
+def test_imports_are_resolved() -> None:
     """Imported files come from the registry; those of Google and Confluent are known without it."""
     other = descriptor_pb2.FileDescriptorProto(
         name="default", package="a", message_type=[descriptor_pb2.DescriptorProto(name="A")]
@@ -82,8 +82,8 @@ def test_imports() -> None:
         (b"\x78\x01", "no field of the type shop.Order"),
     ],
 )
-def test_other_data(data: bytes, reason: str) -> None:
-    """What is no message, or obviously one of another type, is refused."""
+def test_data_of_another_type_is_refused(data: bytes, reason: str) -> None:
+    """So is data that is not Protobuf at all."""
     with pytest.raises(UndecodablePayload, match=reason):
         ORDER.decode(data, DecodingBudget())
 
@@ -91,13 +91,12 @@ def test_other_data(data: bytes, reason: str) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"), [(b"\x02\x0a", "no such message type"), (b"\x04\x02", "cut off"), (b"", "cut off")]
 )
-def test_wrong_message_indexes(data: bytes, reason: str) -> None:
-    """They are refused, too."""
+def test_invalid_message_indexes_are_refused(data: bytes, reason: str) -> None:
     with pytest.raises(UndecodablePayload, match=reason):
         parse_registered(in_registry(SHOP), []).decode(data, DecodingBudget())
 
 
-def test_descriptors_that_are_none() -> None:
+def test_an_unusable_descriptor_is_refused_with_advice() -> None:
     """The message says what to do: the file has to be compiled, or another type named."""
     with pytest.raises(UndecodablePayload, match="--descriptor_set_out"):
         parse_descriptor(b'syntax = "proto3";', "shop.Order")
@@ -108,8 +107,7 @@ def test_descriptors_that_are_none() -> None:
 
 
 @given(data=st.binary(max_size=200))
-def test_any_bytes(data: bytes) -> None:
-    """Whatever the bytes are, they are decoded or refused."""
+def test_arbitrary_bytes_are_decoded_or_refused(data: bytes) -> None:
     try:
         ORDER.decode(data, DecodingBudget())
     except UndecodablePayload as error:

@@ -21,7 +21,7 @@ RECORDS = [
 
 @pytest.mark.parametrize("compression", list(Compression))
 def test_a_batch_that_loses_records_keeps_everything_else(compression: Compression) -> None:
-    """Its place, its producer, its compression, and the other records with their times and headers."""
+    """It keeps its offsets, producer and compression, and the other records keep their times and headers."""
     data = with_producer(encode(RECORDS, compression), 7, 3, 42)
     left = without(data, {100, 101, 169})
     assert batches.matches_checksum(left, 0)
@@ -33,29 +33,28 @@ def test_a_batch_that_loses_records_keeps_everything_else(compression: Compressi
     assert after.max_timestamp_ms == RECORDS[-2].timestamp_ms
 
 
-def test_keys_and_deletions() -> None:
-    """A record without a value deletes its key; one without a key has none."""
+def test_keys_in_reports_keys_and_tombstones() -> None:
+    """A record without a key is not a tombstone, even if its value is null."""
     data = encode([*RECORDS[:3], BatchRecord(103, 0, None, None)])
     assert list(keys_in(data)) == [(100, b"k0", False), (101, b"k1", False), (102, b"k2", True), (103, None, False)]
 
 
-def test_a_key_of_a_mebibyte() -> None:
-    """It is like any other."""
+def test_a_batch_with_1_mib_keys_can_be_compacted() -> None:
     key = bytes(MIB)
     data = encode([BatchRecord(0, 0, key, b"old"), BatchRecord(1, 0, key, b"new")])
     assert [found[1] for found in keys_in(data)] == [key, key]
     assert [record.value for record in decode(without(data, {0}), 4 * MIB)] == [b"new"]
 
 
-def test_records_that_make_no_sense_are_refused() -> None:
-    """Offsets that do not ascend would mark the wrong records."""
+def test_offsets_that_do_not_ascend_are_refused() -> None:
+    """They would make compaction remove the wrong records."""
     data = encode([BatchRecord(5, 0, b"a", b""), BatchRecord(5, 0, b"b", b"")])
     with pytest.raises(MalformedRecord):
         list(keys_in(data))
 
 
-def test_empty_batches_take_offsets() -> None:
-    """One says how far a producer has come; others fill gaps, however large they are."""
+def test_empty_batches_keep_producer_state_and_fill_gaps() -> None:
+    """A gap of more than 2**31 offsets takes several batches."""
     header = header_at(emptied(header_at(with_producer(encode(RECORDS, Compression.ZSTD), 7, 3, 42), 0)), 0)
     assert (header.base_offset, header.next_offset, header.record_count) == (100, 170, 0)
     assert (header.producer_id, header.base_sequence, header.compression) == (7, 42, 0)

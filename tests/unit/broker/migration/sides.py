@@ -1,4 +1,4 @@
-"""Stores of both engines with their topics, opened and closed as often as a test wants."""
+"""Stores of both engines that a test can open and close repeatedly."""
 
 from __future__ import annotations
 

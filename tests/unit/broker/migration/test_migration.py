@@ -1,4 +1,4 @@
-"""Everything of one store in another one, in both directions."""
+"""Migrations from a data directory to a cluster, and the other way round."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ async def everything(side: Side) -> dict[str, object]:
 
 
 async def test_the_target_continues_in_the_epoch_of_the_source(tmp_path: Path) -> None:
-    """Running Kafka clients would ignore an earlier one. Batches are equal although each store marks them itself."""
+    """Running Kafka clients would ignore an earlier epoch. Leader epochs are left out when batches are compared."""
     clock, epochs = MovedClock(), Epochs(31_064_400, Loss(31_000_000, 77))
     source, target = LocalSide(tmp_path / "data", clock), ClusterSide(clock)
     async with source.open() as side:
@@ -132,8 +132,8 @@ async def test_the_target_continues_in_the_epoch_of_the_source(tmp_path: Path) -
         assert (decode_current(entries), HISTORY in entries) == (epochs, False)
 
 
-async def test_all_of_it_is_the_same_there(ends: Ends) -> None:
-    """Topics with their ids, settings and times; bytes and offsets; starts of trimmed logs; what times find."""
+async def test_the_target_has_the_same_topics_records_and_offsets(ends: Ends) -> None:
+    """This includes ids, settings, the starts of trimmed logs, and lookups by time."""
     source, target = ends
     async with source.open() as side:
         await fill(side, source.clock)
@@ -159,8 +159,8 @@ async def test_all_of_it_is_the_same_there(ends: Ends) -> None:
         )
 
 
-async def test_producers_go_on(ends: Ends) -> None:
-    """A batch sent again is known by its offsets, the next one follows, a gap is refused; new ids are new."""
+async def test_idempotent_producers_continue_after_a_migration(ends: Ends) -> None:
+    """A duplicate batch returns its offsets, a gap in the sequence is refused, and no producer id is reused."""
     source, target = ends
     async with source.open() as side:
         await fill(side, source.clock)
@@ -180,8 +180,8 @@ async def test_producers_go_on(ends: Ends) -> None:
 
 
 @pytest.mark.parametrize("seed", more_at_length(2, 5))
-async def test_an_interrupted_run_goes_on(ends: Ends, seed: int) -> None:
-    """However often it is interrupted, wherever: what is there is not copied again, and in the end it is the same."""
+async def test_an_interrupted_migration_resumes(ends: Ends, seed: int) -> None:
+    """It does not copy again what is already there. Until it is complete, no broker starts on the target."""
     print("seed", seed)
     random = Random(seed)
     source, target = ends
@@ -213,9 +213,8 @@ async def test_an_interrupted_run_goes_on(ends: Ends, seed: int) -> None:
     assert copied <= size + 3 * 512 * 1024
 
 
-async def test_settings_that_change_in_between_are_taken_over(ends: Ends) -> None:
-    """Where the source was started again after an interruption; topics that are others now are refused. Retention is
-    taken over in the end: nothing is to be past it while it is copied."""
+async def test_a_resumed_migration_copies_changed_settings(ends: Ends) -> None:
+    """Retention takes effect only at the end. A topic that was recreated since the interruption is refused."""
     source, target = ends
     async with source.open() as side:
         made = await topic(side, "t", Format.PLAIN)
@@ -242,8 +241,8 @@ async def test_settings_that_change_in_between_are_taken_over(ends: Ends) -> Non
             await Migration(old, new).begin()
 
 
-async def test_what_is_damaged_stays_damaged(ends: Ends) -> None:
-    """Its range is reported, the rest moves with its offsets, and readers in the target are told."""
+async def test_a_damaged_range_is_reported_and_stays_damaged_in_the_target(ends: Ends) -> None:
+    """The records around it keep their offsets."""
     source, target = ends
     async with source.open() as side:
         await topic(side, "t", Format.PLAIN)
@@ -265,8 +264,8 @@ async def test_what_is_damaged_stays_damaged(ends: Ends) -> None:
         assert sum(isinstance(one, Lost) for one in read) == 1
 
 
-async def test_a_target_that_holds_something_else_is_refused(ends: Ends) -> None:
-    """Topics of its own, or a migration of another source; what a broker's first start left is not in the way."""
+async def test_a_target_with_other_content_is_refused(ends: Ends) -> None:
+    """It may have neither topics nor another source's migration. Empty internal topics do not count."""
     source, target = ends
     async with source.open() as side:
         await fill(side, source.clock)
@@ -284,8 +283,7 @@ async def test_a_target_that_holds_something_else_is_refused(ends: Ends) -> None
                 await Migration(new, third).begin()
 
 
-async def test_a_copy_that_differs_is_found(ends: Ends) -> None:
-    """By one byte that is another in the target."""
+async def test_comparing_detects_a_changed_record(ends: Ends) -> None:
     source, target = ends
     async with source.open() as side:
         await topic(side, "t", Format.PLAIN)
@@ -299,8 +297,8 @@ async def test_a_copy_that_differs_is_found(ends: Ends) -> None:
             await migration.compare(nothing)
 
 
-async def test_a_hundred_thousand_records_take_moments(ends: Ends) -> None:
-    """Of either format."""
+async def test_migrates_a_hundred_thousand_records(ends: Ends) -> None:
+    """Half are plain, and half are in batches."""
     source, target = ends
     async with source.open() as side:
         await topic(side, "p", Format.PLAIN)
@@ -313,8 +311,8 @@ async def test_a_hundred_thousand_records_take_moments(ends: Ends) -> None:
         assert new.store.bounds(TopicPartition("b", 0)).high_watermark == 50_000
 
 
-async def test_transactions_are_the_same_there(ends: Ends) -> None:
-    """What is undecided, what was aborted, and which of a producer's batches is the next."""
+async def test_open_and_aborted_transactions_survive_a_migration(ends: Ends) -> None:
+    """So do the epochs and sequence numbers of their producers."""
     source, target = ends
 
     async def seen(side: Side) -> object:
@@ -338,8 +336,8 @@ async def test_transactions_are_the_same_there(ends: Ends) -> None:
         assert side.store.undecided(T0) == {7: 28}
 
 
-async def test_nothing_is_compacted_meanwhile(ends: Ends) -> None:
-    """The target must not become smaller before it was compared. It gets the settings of the source in the end."""
+async def test_the_target_is_not_compacted_during_a_migration(ends: Ends) -> None:
+    """It has to be compared first, and gets the source's cleanup policy at the end."""
     source, target = ends
     settings = {"cleanup_policy": "compact", "segment_bytes": 1024, "min_cleanable_dirty_ratio": "0.0"}
     async with source.open() as old, target.open() as new:

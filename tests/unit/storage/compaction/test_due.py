@@ -1,4 +1,4 @@
-"""When a log is compacted, and when deleting records go."""
+"""When a log is due for compaction, and when tombstones expire."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ def settings(**changes: int | str) -> TopicSettings:
         (1000, {"min_cleanable_dirty_ratio": "0.0"}, 0),
     ],
 )
-def test_settings_decide(compacted: int, changes: dict[str, int | str], count: int) -> None:
-    """The share of new bytes, the age at which records have to be compacted, and that before which they must not."""
+def test_the_dirty_ratio_and_the_lag_settings_decide_when_to_compact(
+    compacted: int, changes: dict[str, int | str], count: int
+) -> None:
     assert list(due(PARTS, Compacted(compacted), settings(**changes), now_ms=100)) == PARTS[:count]
 
 
-def test_small_segments_become_one() -> None:
-    """As long as together they are not too large."""
+def test_small_segments_are_merged_up_to_the_size_limit() -> None:
     assert [len(group) for group in groups(PARTS, 3_500)] == [3, 3, 3, 1]
     assert [len(group) for group in groups(PARTS, 10)] == [1] * 10
 
 
-def test_deleting_records_stay_for_their_time() -> None:
-    """It begins with the first compaction that covers them, however many follow."""
+def test_tombstones_are_kept_for_delete_retention_ms() -> None:
+    """The time counts from the first compaction that covers them, however many follow."""
     compacted = Compacted()
     for now_ms in range(0, 5_000, 10):
         compacted = compacted.continued(now_ms, now_ms, now_ms, retention_ms=1_000)

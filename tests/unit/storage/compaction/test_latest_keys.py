@@ -8,8 +8,8 @@ from random import Random
 from logmq.storage.compaction.latest_keys import LatestKeys
 
 
-def test_it_is_a_map() -> None:
-    """Each key has its last offset, and `put` returns the one before."""
+def test_latest_keys_maps_each_key_to_its_last_offset() -> None:
+    """`put` returns the previous offset."""
     rng, expected, keys = Random(1), dict[bytes, int](), LatestKeys(1 << 40)
     for offset in range(1 << 40, (1 << 40) + 30_000):
         key = b"%d" % rng.randrange(5_000)
@@ -21,7 +21,7 @@ def test_it_is_a_map() -> None:
 
 
 def test_ten_million_keys_take_250_megabytes() -> None:
-    """Measured on some of them: a table of 150 entries, as there are 65,536 tables."""
+    """This is extrapolated from one of the 65,536 tables, which then has about 150 entries."""
     table = bytearray()
     for _ in range(10_000_000 // 65_536):
         table += bytes(18)

@@ -29,8 +29,8 @@ def time(monkeypatch: pytest.MonkeyPatch) -> Time:
     return time
 
 
-def test_it_rests_as_long_as_it_works_while_clients_are_active(time: Time) -> None:
-    """Without them there is nobody to wait for."""
+def test_compaction_pauses_as_long_as_it_has_worked_while_clients_are_active(time: Time) -> None:
+    """Without clients it does not pause."""
     metrics = StorageMetrics()
     pause = Pace(metrics)
     metrics.appends += 1
@@ -40,7 +40,7 @@ def test_it_rests_as_long_as_it_works_while_clients_are_active(time: Time) -> No
     assert time.slept_s == pytest.approx([0.0011, 0.02])
 
 
-def test_the_time_between_two_compactions_is_no_work(time: Time) -> None:
+def test_idle_time_between_compactions_does_not_count_as_work(time: Time) -> None:
     """After a day without one, the next begins at once, also while clients are active."""
     metrics = StorageMetrics()
     pause = Pace(metrics)
@@ -50,8 +50,7 @@ def test_the_time_between_two_compactions_is_no_work(time: Time) -> None:
     assert sum(time.slept_s) <= 0.1
 
 
-def test_it_stops_when_the_store_closes(time: Time) -> None:
-    """At the next pause."""
+def test_compaction_stops_at_its_next_pause_when_the_store_closes(time: Time) -> None:
     pause = Pace(StorageMetrics())
     pause.is_stopped = True
     time.now_s += 1

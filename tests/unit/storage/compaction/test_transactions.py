@@ -115,7 +115,7 @@ def transactional_bench() -> Bench:
 
 
 @pytest.mark.parametrize("seed", more_at_length(2, 5))
-async def test_a_single_broker(seed: int) -> None:
+async def test_compaction_keeps_the_outcome_of_transactions_on_a_single_broker(seed: int) -> None:
     """The checkpoint may be lost: the compacted log itself still tells how each transaction ended."""
     bench, backend = transactional_bench(), SimulatedBackend(seed)
     writer = Transactor(seed, bench)
@@ -135,8 +135,8 @@ async def test_a_single_broker(seed: int) -> None:
                 backend.disk.unlink(name)
 
 
-async def test_the_markers_of_commits_go_with_their_transactions() -> None:
-    """A log written in transactions does not grow for ever. Without a checkpoint it opens as before."""
+async def test_commit_markers_are_removed_with_the_records_of_their_transactions() -> None:
+    """So a log that is written in transactions does not grow forever. It still opens without a checkpoint."""
     bench, backend = transactional_bench(), SimulatedBackend(1)
     writer = Transactor(1, bench, commits=1.0)
     async with backend.open(bench) as store:
@@ -155,14 +155,13 @@ async def test_the_markers_of_commits_go_with_their_transactions() -> None:
 
 
 async def test_aborted_transactions_are_forgotten_after_their_records() -> None:
-    """When readers have had `delete.retention.ms` since the compaction."""
+    """This happens `delete.retention.ms` after the compaction that removed the records."""
     bench = transactional_bench()
     async with SimulatedBackend(1).open(bench) as store:
         await forget_aborted(store, bench, compact)
 
 
 def test_aborted_transactions_are_forgotten_in_a_cluster() -> None:
-    """By its leader; the next one forgets them later."""
 
     async def live() -> None:
         bench = transactional_bench()
@@ -173,8 +172,8 @@ def test_aborted_transactions_are_forgotten_in_a_cluster() -> None:
 
 
 @pytest.mark.parametrize("seed", more_at_length(2, 5))
-def test_a_cluster(seed: int) -> None:
-    """The next leader knows as much, whether or not the last one has stopped by itself."""
+def test_compaction_keeps_the_outcome_of_transactions_in_a_cluster(seed: int) -> None:
+    """A new leader sees the same records, whether the previous one stopped or died."""
 
     async def live() -> None:
         world, bench = World(), transactional_bench()

@@ -55,8 +55,8 @@ async def test_topics_may_be_created_while_a_compaction_ends() -> None:
         assert store._maintenance.compaction._compacted.keys() == {logs[T0].spec.log_id}
 
 
-async def test_a_deleted_key_goes_in_the_end() -> None:
-    """First what it deletes, and after `delete.retention.ms` the deleting record itself."""
+async def test_a_deleted_key_eventually_disappears() -> None:
+    """Its values are removed first, and the tombstone after `delete.retention.ms`."""
     bench, backend = compacted_bench(delete_retention_ms=DAY, min_cleanable_dirty_ratio="0.0"), SimulatedBackend(seed=1)
     writer = Writer(1, bench)
     async with backend.open(bench) as store:
@@ -84,7 +84,7 @@ async def test_a_key_may_be_as_large_as_a_message() -> None:
         assert await records_in(store) == {4: (b"k" * MIB, b"4")}
 
 
-async def test_more_keys_than_fit_take_several_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_more_keys_than_fit_in_memory_take_several_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each round continues where the keys of the last one ended."""
     monkeypatch.setattr(outdated, "COMPACTION_KEYS_MAX", 40)
     bench, backend = compacted_bench(min_cleanable_dirty_ratio="0.0"), SimulatedBackend(seed=1)
@@ -101,8 +101,8 @@ async def test_more_keys_than_fit_take_several_rounds(monkeypatch: pytest.Monkey
         assert len(await records_in(store)) < 1.3 * 100
 
 
-async def test_readers_go_on_during_a_replacement() -> None:
-    """One that began with the old files never gets an error or skips a record."""
+async def test_reads_succeed_while_segments_are_replaced() -> None:
+    """A reader that began with the old files gets no error and skips no record."""
     bench, backend = compacted_bench(), SimulatedBackend(seed=1)
     writer = Writer(1, bench)
     async with backend.open(bench) as store:
@@ -114,8 +114,8 @@ async def test_readers_go_on_during_a_replacement() -> None:
             await compacting
 
 
-async def test_producers_continue_after_only_the_logs_were_kept() -> None:
-    """Their last batches stay, if only as empty ones, and tell how far they have come."""
+async def test_producers_are_recovered_from_compacted_logs_alone() -> None:
+    """Their last batches are kept, even if empty, and hold their sequence numbers."""
     bench, backend = compacted_bench(), SimulatedBackend(seed=1)
     writer = Writer(1, bench, key_count=3)
     producer = ProducerBatch(7, 0, 0, 2)
@@ -141,8 +141,8 @@ async def test_producers_continue_after_only_the_logs_were_kept() -> None:
         assert isinstance(following, Appended)
 
 
-async def test_a_topic_of_an_older_version_is_named(caplog: pytest.LogCaptureFixture) -> None:
-    """Once, at the first start with a version that compacts."""
+async def test_a_topic_that_an_older_version_did_not_compact_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    """This happens at the first start with a version that compacts."""
     bench, backend = compacted_bench(), SimulatedBackend(seed=1)
     async with backend.open(bench) as store:
         await Writer(1, bench).write(store, 3)
@@ -153,8 +153,8 @@ async def test_a_topic_of_an_older_version_is_named(caplog: pytest.LogCaptureFix
         assert sum("from now on" in record.message for record in caplog.records) == expected
 
 
-async def test_each_read_has_a_record() -> None:
-    """Kafka's clients would not understand a response without any, however many segments have become empty."""
+async def test_a_read_skips_empty_segments_until_it_has_a_record() -> None:
+    """Kafka clients cannot handle a response that has only empty batches."""
     bench, backend = compacted_bench(), SimulatedBackend(seed=1)
     writer = Writer(1, bench, key_count=1)
     async with backend.open(bench) as store:

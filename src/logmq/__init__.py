@@ -115,7 +115,7 @@ _PLACES = {name: module for module, names in _MODULES.items() for name in names.
 
 
 def __getattr__(name: str) -> object:
-    """Load each name with its first use: a client needs no broker, and the command line neither of them."""
+    """Import each name on first use, so that a client does not load the broker, and the command line loads neither."""
     if name not in _PLACES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module  # noqa: PLC0415

@@ -15,7 +15,7 @@ Duration: TypeAlias = float | timedelta
 
 
 def native(value: Any) -> Any:
-    """The Python value that a NumPy scalar stands for; anything else as it is. Times are cut to microseconds."""
+    """Convert a NumPy scalar to its Python value, with times cut to microseconds. Other values are unchanged."""
     if type(value).__module__ != "numpy" or getattr(value, "ndim", None) != 0:
         return value
     if value.dtype.kind in "mM":  # with nanoseconds, `item` returns a number
@@ -62,7 +62,7 @@ def check_settings(settings: Any) -> dict[str, Any]:
 
 
 def payload_bytes(value: Any, name: str) -> bytes:
-    """The bytes of text (as UTF-8) or of a buffer. `bytes(5)` would be five zero bytes. Raises: TypeError."""
+    """Convert text (as UTF-8) or a buffer to bytes. Unlike `bytes()`, it refuses a number. Raises: TypeError."""
     if type(value) is bytes:
         return value
     if isinstance(value, str):

@@ -13,7 +13,7 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Two readings: one for people, one for intervals."""
+    """A wall clock for timestamps, and a monotonic clock for intervals."""
 
     def now_ms(self) -> int:
         """Wall-clock time in milliseconds since the epoch; may step backwards."""
@@ -71,7 +71,7 @@ DATE_CHANGE_MIN_MS = 10_000
 
 
 class DateChanges:
-    """Notices when the date was set, since it then differs from the time that has passed."""
+    """Detects changes of the system date, by comparing it with the time that has passed."""
 
     def __init__(self, clock: Clock, latest_ms: int = 0, ahead_ms: int | None = None) -> None:
         """`latest_ms` is the latest date known from before the start; if the clock is behind it, it was set back.
@@ -107,10 +107,10 @@ def _asleep_s() -> int:
 
 
 def moved_date(time_ms: int, change_ms: int, now_ms: int) -> int:
-    """What a stored time becomes when the date was set by `change_ms`: its age remains the time that has passed.
+    """Adjust a stored time after the system date has changed by `change_ms`, so that its age stays the same.
 
-    Forward, no time comes to lie in the future. Back, only those are moved that would lie there: others may have been
-    given by a clock that was right.
+    After a change forward, no time is moved into the future. After a change back, only times that would now be in the
+    future are moved, since the others may have come from a correct clock.
     """
     if change_ms >= 0:
         return min(time_ms + change_ms, max(time_ms, now_ms))

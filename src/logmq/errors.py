@@ -42,7 +42,7 @@ from typing import Any
 
 
 def shown(text: str) -> str:
-    """Text from outside, made safe to repeat in a message: quoted, and no longer than a line."""
+    """Quote untrusted text and shorten it to one line, so that it is safe to include in a message."""
     return repr(text if len(text) <= 60 else text[:57] + "...")
 
 
@@ -200,7 +200,7 @@ class SeveralLeaders(RequestError):
 
 
 class TooManyTopics(RequestError):
-    """The broker has as many topics as allowed."""
+    """The limit on the number of topics is reached."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"topic limit reached (topics_max={limit}); delete topics or raise the limit")
@@ -228,7 +228,7 @@ class InvalidQuota(RequestError):
 
     @classmethod
     def too_many(cls, limit: int) -> InvalidQuota:
-        """There are as many quotas as allowed."""
+        """The limit on the number of quotas is reached."""
         return cls(f"quota limit reached ({limit}); remove some quotas, or set a default for all users")
 
 
@@ -285,7 +285,7 @@ class UnknownRule(RequestError):
 
 
 class TooManyRules(RequestError):
-    """There are as many access rules as allowed."""
+    """The limit on the number of access rules is reached."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"access rule limit reached ({limit}); combine rules by using prefixes or User:*")
@@ -337,7 +337,7 @@ class UserExists(RequestError):
 
 
 class TooManyUsers(RequestError):
-    """There are as many users as allowed."""
+    """The limit on the number of users is reached."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"user limit reached ({limit}); delete users that are no longer needed")
@@ -368,7 +368,7 @@ class TokenExists(RequestError):
 
 
 class TooManyTokens(RequestError):
-    """The user has as many tokens as allowed."""
+    """The limit on the number of a user's tokens is reached."""
 
     def __init__(self, user: str, limit: int) -> None:
         super().__init__(f"token limit reached for user {user!r} ({limit}); revoke tokens that are no longer needed")
@@ -382,11 +382,11 @@ class UnknownTransaction(RequestError):
 
 
 class InvalidTransactionState(RequestError):
-    """The transaction is not in a state in which this is possible."""
+    """The transaction's current state does not allow this operation."""
 
 
 class InvalidTransactionTimeout(RequestError):
-    """A producer wants more time for its transactions than the broker gives."""
+    """A producer has asked for a transaction timeout that the broker does not allow."""
 
     def __init__(self, timeout_ms: int, limit_ms: int) -> None:
         super().__init__(f"transaction.timeout.ms={timeout_ms} is out of range: use 1 to {limit_ms}")
@@ -402,7 +402,7 @@ class UnknownQueue(RequestError):
 
 
 class TooManyQueues(RequestError):
-    """There are as many queues as allowed."""
+    """The limit on the number of queues is reached."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"queue limit reached ({limit}); delete groups that are no longer needed")
@@ -545,7 +545,7 @@ class DiskFull(RetriableError):
 
 
 class ProducerError(LogMQError):
-    """An idempotent producer cannot continue like this; nothing was stored."""
+    """The broker has refused the batch of an idempotent producer because of its id, epoch or sequence."""
 
 
 class OutOfOrderSequence(ProducerError):
@@ -612,7 +612,7 @@ class UnreadableBatch(LogMQError):
 
 
 class OffsetsLost(Damaged):
-    """A group has no offset for a partition, or it was among those that can no longer be read."""
+    """A group's committed offset cannot be found, and may have been in a damaged range of the offsets log."""
 
     def __init__(self, group: str, partition: str, damage: Damaged) -> None:
         super().__init__(damage.partition, damage.first_offset, damage.next_offset)

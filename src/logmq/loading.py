@@ -21,14 +21,14 @@ _importing = _thread.allocate_lock()
 
 
 def own_the_collector() -> None:
-    """Let `loading` control the garbage collector, since this process is LogMQ's own."""
+    """Allow `loading` to disable the garbage collector. Only for processes that LogMQ owns."""
     global _owns_collector  # noqa: PLW0603
     _owns_collector = True
 
 
 @contextmanager
 def loading() -> Iterator[None]:
-    """Disable garbage collection inside this block, in all threads; but not in the process of another program."""
+    """Disable garbage collection inside this block, in all threads, if `own_the_collector` has been called."""
     if not _owns_collector:
         yield
         return
@@ -46,7 +46,7 @@ def loading() -> Iterator[None]:
 
 
 def import_without_hypothesis(name: str) -> None:
-    """Import a module that would import Hypothesis if it is installed. Only to this module does it look absent."""
+    """Import a module while hiding Hypothesis from it. Other modules can still import Hypothesis."""
 
     def import_others(module_name: str, *arguments: Any) -> Any:
         if module_name.partition(".")[0] == "hypothesis":

@@ -68,13 +68,13 @@ def logger(name: str) -> logging.Logger:
 
 
 def relay_broker_logging() -> None:
-    """From now on, what the threads of a broker in this process log is handled on another."""
+    """From now on, run the logging handlers for this process's brokers on a separate thread."""
     _BROKER_RELAYS.setdefault(os.getpid(), _Relay())
 
 
 @contextmanager
 def relayed_logging() -> Iterator[None]:
-    """Within this block, what the client logs on the current thread is handled on another."""
+    """Within this block, run the handlers for the client's log records from this thread on a separate thread."""
     thread = _current_thread()
     logger("asyncio")
     _RELAYS[thread] = _Relay()

@@ -52,7 +52,7 @@ class TopicPartition(NamedTuple):
 
 
 class Format(StrEnum):
-    """How a topic's records lie on disk. A plain topic can be converted to batch, but not the other way."""
+    """How a topic's records are stored on disk. A plain topic can be converted to batch, but not the other way."""
 
     PLAIN = "plain"
     """Frames of a 4-byte big-endian length and the payload; a record's offset is its byte position."""
@@ -94,7 +94,7 @@ class TopicSettings(Struct, frozen=True):
 
     @property
     def may_delete(self) -> bool:
-        """Whether old records may go; a topic that is only compacted keeps the last record of each key."""
+        """Whether retention may delete old records. It may not in a topic that is only compacted."""
         return "delete" in self.cleanup_policy.split(",")
 
     @property
@@ -109,7 +109,7 @@ class TopicSettings(Struct, frozen=True):
 
     @property
     def segment_size_max_bytes(self) -> int:
-        """Size at which a segment ends: that of the setting, or earlier for the sake of retention."""
+        """The size at which a new segment is started: `segment.bytes`, or less if retention needs that."""
         if self.retention_bytes is None or not self.may_delete:
             return self.segment_size_bytes
         retained = max(self.retention_bytes // RETAINED_SEGMENTS, RETAINED_SEGMENT_SIZE_MIN)
@@ -117,7 +117,7 @@ class TopicSettings(Struct, frozen=True):
 
     @property
     def segment_age_max_ms(self) -> int:
-        """Age at which a segment ends: that of the setting, or earlier for the sake of retention or compaction."""
+        """The age at which a new segment is started: `segment.ms`, or less if retention or compaction needs that."""
         age_ms = min(self.segment_ms, self.max_compaction_lag_ms) if self.is_compacted else self.segment_ms
         if self.retention_ms is None or not self.may_delete:
             return age_ms
@@ -128,7 +128,7 @@ _FORMAT_FACTS = ("format_is_open", "new_log_ids", "first_log_id", "has_byte_offs
 
 
 class TopicMetadata(Struct, frozen=True):
-    """A topic as it stands in Meta.
+    """A topic as it is stored in Meta.
 
     `overrides` holds only what was set for this topic, by setting name; `settings` is the result of
     laying them over the broker's defaults. `log_ids` has one id a partition: a log's id is never used
@@ -158,7 +158,7 @@ class TopicMetadata(Struct, frozen=True):
         return self.first_log_id or self.log_ids[0]
 
     def format_facts(self) -> dict[str, Any]:
-        """The fields on its history that are set, to be stored as JSON."""
+        """The fields about the topic's format and conversion that are set, to be stored as JSON."""
         return {name: value for name in _FORMAT_FACTS if (value := getattr(self, name))}
 
     def with_format_facts(self, facts: Mapping[str, Any]) -> TopicMetadata:
@@ -207,7 +207,7 @@ class Bounds(Struct, frozen=True):
         return max(self.log_start_offset, self.last_stable_offset - self.hidden_at_end)
 
     def lag(self, offset: int) -> int:
-        """How far a reader at `offset` has yet to go; what is not kept any more cannot be read and does not count."""
+        """The distance from `offset` to the end, not counting records that have been deleted."""
         return max(0, self.visible_end - max(offset, self.log_start_offset))
 
 

@@ -24,14 +24,14 @@ _uninterrupted: set[asyncio.Task[Any]] = set()
 
 
 def in_turns(items: Iterable[T], count: int = TURN_ITEM_COUNT) -> AsyncIterator[T]:
-    """The items. After every `count` of them, the event loop serves other clients first."""
+    """Yield the items, and let the event loop serve other clients after every `count` of them."""
     return Turns(count).over(items)
 
 
 async def in_thread(steps: Iterator[T]) -> list[T]:
-    """The results of the next steps, as many as a thread makes in some milliseconds; empty if none is left.
+    """Run an iterator on a thread for some milliseconds, and return its results; empty once it is exhausted.
 
-    A thread cannot be cancelled. Work that is given to it in such portions ends soon after its caller was.
+    A thread cannot be cancelled, so short portions let the work end soon after its caller was cancelled.
     """
 
     def some() -> list[T]:
@@ -47,7 +47,7 @@ async def in_thread(steps: Iterator[T]) -> list[T]:
 
 
 async def release(*lists: list[Any]) -> None:
-    """Empty long lists: to free a million objects at once takes 0.2 s."""
+    """Empty long lists in steps, yielding to the event loop: freeing a million objects at once takes 0.2 s."""
     for items in lists:
         while items:
             del items[-_RELEASED_COUNT:]
@@ -72,7 +72,7 @@ async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
 
 
 def _drop_outcome(task: asyncio.Task[Any]) -> None:
-    """Nobody waits for the result or a refusal any more. Any other error is a bug, which the event loop logs."""
+    """Ignore a result or a LogMQError that nobody awaits any more. The event loop logs any other error as a bug."""
     if not task.cancelled() and not isinstance(task.exception(), LogMQError):
         task.result()
 
@@ -93,7 +93,7 @@ class Turns:
         self._left -= 1
 
     async def over(self, items: Iterable[T]) -> AsyncIterator[T]:
-        """The items, each of which counts."""
+        """Yield the items, calling `next` before each."""
         for item in items:
             await self.next()
             yield item

@@ -24,14 +24,14 @@ _LINE_ENDS = re.compile(r"[\t\r\n]")
 
 
 class WrongEncoding(ValueError):
-    """The bytes are not text in the encoding that they begin with, or that was named."""
+    """The bytes are not valid in the encoding of their byte-order mark, or in the one that was named."""
 
 
 class Utf8Stream:
-    """Converts a stream, wherever its chunks are cut. The encoding is that of its mark, unless one is named."""
+    """Converts a stream of chunks to UTF-8. Unless an encoding is named, the byte-order mark decides."""
 
     def __init__(self, encoding: str | None = None) -> None:
-        """`encoding` is one of Python's. Raises: LookupError: there is none of this name that is for text."""
+        """`encoding` is the name of a Python codec. Raises: LookupError: it is not a text encoding."""
         self._start: bytes | None = b"" if encoding is None else None
         self._decoder: codecs.IncrementalDecoder | None = None
         self._encoding = encoding or ""
@@ -41,7 +41,7 @@ class Utf8Stream:
             self._decoder = codecs.getincrementaldecoder(encoding)()
 
     def feed(self, data: bytes, *, last: bool = False) -> bytes:
-        """The UTF-8 of as many whole characters as `data` completes; `last` ends the stream. Raises: WrongEncoding."""
+        """Return the complete characters so far as UTF-8. `last` ends the stream. Raises: WrongEncoding."""
         if self._start is not None:
             data = self._start + data
             if not last and any(len(mark) > len(data) and mark.startswith(data) for mark, _ in _MARKS):
@@ -76,7 +76,7 @@ def as_utf8(data: bytes) -> bytes:
 
 
 def _unmarked_utf16(data: bytes) -> str:
-    """The encoding of at least two Latin characters in UTF-16; empty for all else."""
+    """Detect UTF-16 without a byte-order mark from two Latin characters. Returns the encoding, or an empty string."""
     start = data[: min(len(data), _LOOKED_AT_SIZE) & ~1]
     low, high = start[::2], start[1::2]
     for encoding, letters, zeros in (("utf-16-le", low, high), ("utf-16-be", high, low)):

@@ -97,7 +97,7 @@ class QueueSettings(Struct, frozen=True):
 
 
 class QueueSetting(Struct, frozen=True):
-    """One row of the table."""
+    """The definition of one queue setting."""
 
     name: str
     field: str

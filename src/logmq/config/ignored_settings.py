@@ -23,7 +23,7 @@ _RECORD_SIZE_MAX = _INT32_MAX - 8  # the largest array that Java can allocate
 
 
 class IgnoredSetting(Struct, frozen=True):
-    """One row of the table. `type` is Kafka's name for the type of the value; `default` is the text clients write."""
+    """An ignored setting. `type` is Kafka's name for the type of its value, and `default` is its default as text."""
 
     name: str
     type: str
@@ -137,7 +137,7 @@ def check_names(names: Iterable[str]) -> None:
 
 
 def parse_overrides(texts: Mapping[str, str]) -> dict[str, SettingValue]:
-    """A topic's own settings from their texts, both those that take effect and those that are ignored.
+    """Parse a topic's own settings, both those that take effect and those that are ignored.
 
     Raises:
         InvalidSetting: there is no such setting, or its value is not allowed.

@@ -26,7 +26,7 @@ _SEGMENT_SIZE_MIN = KIB
 
 
 class SettingKind(Struct, Generic[T], frozen=True):
-    """A kind of setting.
+    """How the values of a setting are parsed, formatted and described.
 
     `parse` raises ValueError for anything but what `allowed` describes; `show` writes a value so that `parse`
     reads it back. `unit` is the unit of a plain number, if it has one. With `several`, the flag may be repeated and

@@ -125,7 +125,7 @@ def _read_file(file: Path) -> dict[str, Any]:
 
 
 def _text(setting: Setting[Any], value: object) -> str:
-    """A value of a flag or of the file, as an environment variable would have it."""
+    """Convert the value of a flag or of a key in the file to text, as in an environment variable."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list | tuple) and setting.kind.several:

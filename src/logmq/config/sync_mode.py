@@ -8,7 +8,7 @@ from logmq.config.quantities import show_duration
 
 
 class SyncMode(Struct, frozen=True):
-    """When appends reach the disk, and with that what an acknowledgement promises.
+    """When appends are synced to disk, which decides what an acknowledgement promises.
 
     `always`: acknowledged once it is on disk. An interval: acknowledged at once, and on disk at most `interval_ms`
     later. `never`: acknowledged at once; the operating system decides when to write.

@@ -14,7 +14,7 @@ from logmq.model import SettingValue, TopicSettings
 
 
 class TopicSetting(Struct, frozen=True):
-    """One row of the topics' table: Kafka's name, the broker setting that is its default, kind, meaning."""
+    """The definition of a topic setting: Kafka's name, the broker setting that is its default, its kind and meaning."""
 
     name: str
     default: str

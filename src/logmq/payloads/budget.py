@@ -1,4 +1,4 @@
-"""The limits of decoded values: a few bytes can stand for very many, or for very deep ones."""
+"""Limits on decoded values, since a few bytes can expand to a huge or deeply nested value."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NUMBER_MAX = 2**53 - 1
 
 
 class UndecodablePayload(ValueError):
-    """Bytes that are not what they should be, or a schema that cannot be used; says why in a sentence without a dot."""
+    """The bytes do not match their encoding, or the schema is unusable. The message has no final full stop."""
 
 
 class MissingPackages(UndecodablePayload):
@@ -41,7 +41,7 @@ class DecodingBudget:
         self.spent += size
 
     def require(self, size: int) -> None:
-        """Check that so much could be spent. Raises: UndecodablePayload."""
+        """Check that the budget has this much left, without spending it. Raises: UndecodablePayload."""
         self.spend(size)
         self.spent -= size
 
@@ -60,12 +60,12 @@ class DecodingBudget:
             raise UndecodablePayload(f"it is nested more than {DECODED_DEPTH_MAX} levels deep")
 
     def leave(self) -> None:
-        """Return from that level."""
+        """Go one level up."""
         self._depth_left += 1
 
 
 def shown_number(number: float) -> float | str:
-    """A number that JSON and JavaScript keep as it is; as text if they do not."""
+    """The number itself if JSON and JavaScript can represent it exactly, and otherwise its text."""
     if isinstance(number, int):
         return number if -_NUMBER_MAX <= number <= _NUMBER_MAX else str(number)
     if math.isfinite(number):

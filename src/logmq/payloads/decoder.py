@@ -48,7 +48,7 @@ class Decoder:
     async def decode(
         self, records: Sequence[BatchRecord], keys: PayloadEncoding, values: PayloadEncoding
     ) -> list[tuple[DecodedPayload, DecodedPayload]]:
-        """Key and value of each record. Callers take turns; if one is cancelled, its work ends at once."""
+        """Decode the key and value of each record. Callers take turns; if one is cancelled, its work ends at once."""
         fields = [field for each in records for field in (key_of(each, keys), value_of(each, values))]
         needed = list(dict.fromkeys(field.schema_key for field in fields if field.schema_key is not None))
         found = await asyncio.gather(*[self._schema(key) for key in needed[:_SCHEMAS_AT_ONCE_MAX]])
@@ -65,18 +65,21 @@ class Decoder:
         return list(zip(decoded[::2], decoded[1::2], strict=True))
 
     def shows_what_is_stored(self, data: bytes, keys: PayloadEncoding, values: PayloadEncoding) -> bool:
-        """Whether decoding shows no more than what is stored in this part of a log. Compressed headers do not count."""
+        """Whether decoding this part of a log would reveal no text that its stored bytes lack.
+
+        Headers inside compressed batches are not examined.
+        """
         has_schemas = self._registry_address is not None or self._files is not None
         return not has_schemas and {keys.name, values.name} <= _READABLE and b"msgpack" not in data
 
     def hidden(
         self, records: Sequence[BatchRecord], keys: PayloadEncoding, values: PayloadEncoding
     ) -> list[BatchRecord]:
-        """The records of which decoding may show more."""
+        """The records whose decoded form may have text that their stored bytes lack."""
         return [record for record in records if shows_more(record, keys, values)]
 
     async def _schema(self, key: SchemaKey) -> Schema | SchemaFailure | None:
-        """None if there is no place to look for it."""
+        """Look up a schema. Returns None if it needs a registry and none is set."""
         if isinstance(key, str):
             return None if self._registry_address is None else await self._schemas.get(key, lambda: self._fetch(key))
         files = self._files
@@ -89,7 +92,7 @@ class Decoder:
         return await self._schemas.get((key, await files.version(key)), lambda: files.load(key))
 
     async def _by_fingerprint(self, key: Fingerprint, files: SchemaFiles) -> Schema | SchemaFailure | None:
-        """The schema in the file that the topic names if that fits or no other file does, else in that other file."""
+        """The schema with this fingerprint, preferring the topic's own file, which is also the fallback."""
         named = await self._schema(PayloadEncoding("avro", key.file)) if key.file else None
         if isinstance(named, AvroSchema) and await asyncio.to_thread(lambda: named.fingerprint) == key.value:
             return named
@@ -97,7 +100,7 @@ class Decoder:
         return named if isinstance(found, SchemaFailure) and named is not None else found
 
     async def _fetch(self, place: str) -> Schema:
-        """A schema of the registry. The first one waits for a thread that loads the HTTP library."""
+        """Fetch a schema from the registry. The first call imports the HTTP library on a thread."""
         if self._registry is None:
             module = await asyncio.to_thread(import_module, "logmq.payloads.registry")
             self._registry = self._registry or module.Registry(self._registry_address, self._registry_ca, self._clock)

@@ -47,7 +47,7 @@ SchemaKey = str | PayloadEncoding | Fingerprint
 
 
 class DecodedPayload(NamedTuple):
-    """A key or value as people see it. With a `problem` it is what is stored, as text or binary."""
+    """A key or value for display. If there is a `problem`, it holds the stored bytes as text or binary."""
 
     value: msgspec.Raw
     """As JSON, which takes a tenth of the memory that its objects did."""
@@ -91,7 +91,7 @@ def value_of(record: BatchRecord, encoding: PayloadEncoding) -> Payload:
 
 
 def shows_more(record: BatchRecord, keys: PayloadEncoding, values: PayloadEncoding) -> bool:
-    """Whether decoding may show more than the stored bytes, which else are JSON, text or binary."""
+    """Whether the record's decoded form may have text that its stored bytes lack."""
     return any(
         field.schema_key is not None or field.encoding.name in _HIDING
         for field in (key_of(record, keys), value_of(record, values))
@@ -103,7 +103,7 @@ def _field(data: bytes | None, encoding: PayloadEncoding, record: BatchRecord, h
 
 
 def decode(field: Payload, schema: Schema | SchemaFailure | None, budget: DecodingBudget) -> DecodedPayload:
-    """What people see of a field. `schema` is that of its `schema_key`, None if there is no place to look for it."""
+    """Decode a key or value for display. `schema` belongs to its `schema_key`; it is None without a registry."""
     if field.data is None:
         return DecodedPayload(_json(None), None)
     try:
@@ -122,7 +122,7 @@ def decode(field: Payload, schema: Schema | SchemaFailure | None, budget: Decodi
 
 
 def _by_schema(field: Payload, schema: Schema, budget: DecodingBudget) -> DecodedPayload:
-    """Raises: UndecodablePayload."""
+    """Decode a key or value with its schema. Raises: UndecodablePayload."""
     key, data, place = field.schema_key, field.data, field.encoding.file
     assert data is not None
     if isinstance(key, str):
@@ -144,18 +144,18 @@ def _by_schema(field: Payload, schema: Schema, budget: DecodingBudget) -> Decode
 
 
 def _as_avro(data: bytes, schema: Schema) -> bytes:
-    """Confluent's serializers write a value of the schema `"bytes"` without the size that Avro has before it."""
+    """Add the length that Confluent's serializers leave out before a value of the Avro schema `"bytes"`."""
     return varint(len(data)) + data if isinstance(schema, AvroSchema) and schema.is_bytes else data
 
 
 def _decoded(data: bytes, schema: Schema, place: str, budget: DecodingBudget) -> DecodedPayload:
-    """Raises: UndecodablePayload."""
+    """Decode bare data, and name its type and schema. Raises: UndecodablePayload."""
     value = _within_budget(schema.decode, data, budget)
     return DecodedPayload(value, schema.encoding, ", ".join(filter(None, (schema.type_of(data), place))))
 
 
 def _by_name(field: Payload, budget: DecodingBudget) -> DecodedPayload:
-    """Raises: UndecodablePayload."""
+    """Decode with the encoding that the topic or the request names. Raises: UndecodablePayload."""
     name, data = field.encoding.name, field.data
     assert data is not None
     if name == "json" and field.framed is not None:
@@ -164,7 +164,7 @@ def _by_name(field: Payload, budget: DecodingBudget) -> DecodedPayload:
 
 
 def _guessed(field: Payload, budget: DecodingBudget) -> DecodedPayload:
-    """What it looks like."""
+    """Decode as JSON, text or binary, whichever the bytes look like."""
     data = field.data
     assert data is not None
     for body in (data, b"" if field.framed is None else field.framed.data):
@@ -177,7 +177,7 @@ def _guessed(field: Payload, budget: DecodingBudget) -> DecodedPayload:
 
 
 def _within_budget(read: Callable[[bytes, DecodingBudget], Any], data: bytes, budget: DecodingBudget) -> msgspec.Raw:
-    """A value as JSON. Readers only estimate its size; what escapes add is taken here. Raises: UndecodablePayload."""
+    """Decode to JSON, and charge the budget for what the reader's estimate has missed. Raises: UndecodablePayload."""
     budget.begin_value()
     spent_before = budget.spent
     value = _json(read(data, budget))
@@ -190,7 +190,7 @@ def _json(value: Any) -> msgspec.Raw:
 
 
 def _place(schema: str) -> str:
-    """The place of a schema in words: `id 12`."""
+    """A schema's path in the registry as it is shown: `id 12`."""
     return schema.replace("s/", " ")
 
 

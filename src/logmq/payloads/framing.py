@@ -29,14 +29,14 @@ SINGLE_OBJECT_HEADER_SIZE = 10
 
 
 class Framed(NamedTuple):
-    """Data, with the place of its schema in the registry: `ids/12` or `guids/...`."""
+    """Data, with the path of its schema in the registry: `ids/12` or `guids/...`."""
 
     schema: str
     data: bytes
 
 
 def framed(field: bytes, headers: Sequence[tuple[str, bytes | None]], header: str) -> Framed | None:
-    """The data in a key or value whose schema is in the header of this name, or before it; None without a schema."""
+    """Find the schema id of a key or value, in the named header or in its first bytes. None if it has none."""
     value = next((value for name, value in reversed(headers) if name == header), None) or b""
     if len(value) >= _GUID_SIZE and value[0] == 1:
         return Framed(f"guids/{UUID(bytes=value[1:_GUID_SIZE])}", value[_GUID_SIZE:] + field)

@@ -32,7 +32,7 @@ class JsonSchema:
     encoding = "json"
 
     def __init__(self, text: str | bytes) -> None:
-        """Raises: UndecodablePayload."""
+        """Parse the schema. Raises: UndecodablePayload."""
         try:
             self._schema = msgspec.json.decode(text)
         except (msgspec.DecodeError, RecursionError) as error:

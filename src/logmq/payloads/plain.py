@@ -21,7 +21,7 @@ _FLOATS = {4: struct.Struct(">f"), 8: struct.Struct(">d")}
 
 
 def binary(data: bytes) -> dict[str, bytes]:
-    """Bytes as they are in the JSON of all calls."""
+    """Wrap bytes so that JSON shows them as base64, as in all HTTP responses."""
     return {"base64": data}
 
 
@@ -55,7 +55,7 @@ def text(data: bytes, budget: DecodingBudget) -> str:
 
 
 def is_text(data: bytes) -> bool:
-    """Whether people could have written it."""
+    """Whether the bytes are UTF-8 without control characters, except those for lines, tabs and colours."""
     try:
         return _NO_TEXT.search(data.decode()) is None
     except UnicodeDecodeError:
@@ -74,7 +74,7 @@ def msgpack(data: bytes, budget: DecodingBudget) -> Any:
 
 
 def integer(data: bytes, budget: DecodingBudget) -> float | str:
-    """A whole number of 1, 2, 4 or 8 bytes, the highest first. Raises: UndecodablePayload."""
+    """Decode a big-endian integer of 1, 2, 4 or 8 bytes. Raises: UndecodablePayload."""
     budget.spend(VALUE_SIZE)
     if len(data) not in _INTEGER_SIZES:
         raise UndecodablePayload(f"a whole number has 1, 2, 4 or 8 bytes, not {len(data)}")
@@ -82,7 +82,7 @@ def integer(data: bytes, budget: DecodingBudget) -> float | str:
 
 
 def float_number(data: bytes, budget: DecodingBudget) -> float | str:
-    """A floating-point number of 4 or 8 bytes, the highest first. Raises: UndecodablePayload."""
+    """Decode a big-endian floating-point number of 4 or 8 bytes. Raises: UndecodablePayload."""
     budget.spend(VALUE_SIZE)
     if len(data) not in _FLOATS:
         raise UndecodablePayload(f"a floating-point number has 4 or 8 bytes, not {len(data)}")
@@ -90,7 +90,7 @@ def float_number(data: bytes, budget: DecodingBudget) -> float | str:
 
 
 def readable(value: Any, budget: DecodingBudget) -> Any:
-    """What a parser made of JSON or MessagePack, so that JSON can hold it. Raises: UndecodablePayload."""
+    """Convert parsed JSON or MessagePack to values that JSON can hold. Raises: UndecodablePayload."""
     budget.spend(VALUE_SIZE)
     if isinstance(value, str):
         budget.spend(len(value))
@@ -122,6 +122,6 @@ def _container(value: list[Any] | tuple[Any, ...] | dict[Any, Any], budget: Deco
 
 
 def _name(key: Any, budget: DecodingBudget) -> str:
-    """The key of an object: MessagePack takes anything for one."""
+    """Convert a key of a MessagePack map, which may have any type, to a string."""
     shown = readable(key, budget)
     return shown if isinstance(shown, str) else msgspec.json.encode(shown).decode()

@@ -35,7 +35,7 @@ class SchemaFiles:
         self._searching = asyncio.Lock()
 
     def encoding_of(self, file: str) -> PayloadEncoding:
-        """Whether a file has a JSON Schema or one of Avro: by its content, or else by its name."""
+        """Decide whether a file has a JSON Schema or an Avro schema, by its content or else by its name."""
         is_json = file.lower().endswith(".schema.json")
         with suppress(UndecodablePayload, msgspec.DecodeError, RecursionError):
             is_json = is_json or is_json_schema(msgspec.json.decode(self._text(file)))
@@ -64,7 +64,7 @@ class SchemaFiles:
             return None
 
     async def version(self, encoding: PayloadEncoding) -> Hashable:
-        """What changes when the file does; None if there is none."""
+        """A value that changes whenever the file does; None if the file does not exist."""
         return await asyncio.to_thread(self._version, encoding)
 
     def _version(self, encoding: PayloadEncoding) -> Hashable:
@@ -79,7 +79,7 @@ class SchemaFiles:
         return await asyncio.to_thread(self.read, encoding)
 
     def read(self, encoding: PayloadEncoding) -> Schema:
-        """As `load`, at once."""
+        """Like `load`, but blocking."""
         try:
             if encoding.name == "avro":
                 return self._avro(encoding.file)

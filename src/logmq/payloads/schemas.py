@@ -1,4 +1,4 @@
-"""What a schema does, and a memory for schemas that are expensive to get."""
+"""The interface of schemas, and a cache for them."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ UNEXPECTED = "an internal error occurred; see the broker's log"
 
 
 class Schema(Protocol):
-    """Decodes the values that were written by it."""
+    """Decodes the values that were written with one schema."""
 
     encoding: str
 
     def type_of(self, data: bytes) -> str:
-        """The name of the value's type; empty if it has none. The data can be decoded."""
+        """The name of the value's type; empty if it has none. Only for data that `decode` accepts."""
         ...
 
     def decode(self, data: bytes, budget: DecodingBudget) -> Any:
@@ -39,14 +39,14 @@ class SchemaFailure(NamedTuple):
 
 
 class SchemaCache:
-    """Keeps the schemas that were used last, and failures for some seconds. Whoever comes meanwhile waits, too."""
+    """Caches recently used schemas, and failures for some seconds. Concurrent callers share one load."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._kept: dict[Hashable, asyncio.Future[Schema | SchemaFailure]] = {}
 
     async def get(self, key: Hashable, load: Callable[[], Awaitable[Schema]]) -> Schema | SchemaFailure:
-        """The schema of this key, loaded if it is not here."""
+        """Return the schema of this key, loading it if it is not cached."""
         kept = self._kept.pop(key, None)
         if kept is None or self._is_over(kept):
             kept = asyncio.ensure_future(self._load(load))

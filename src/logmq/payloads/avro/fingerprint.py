@@ -23,7 +23,7 @@ Definitions = Mapping[str, dict[str, Any]]
 
 
 def fingerprint_of(schema: Any, definitions: Definitions) -> bytes:
-    """The 8 bytes as they stand before a value. The schema must be valid."""
+    """The 8-byte fingerprint, in the byte order in which it precedes a value. The schema must be valid."""
     table, crc = _table(), _POLYNOMIAL
     for byte in msgspec.json.encode(_CanonicalForm(definitions).of(schema, "")):
         crc = crc >> 8 ^ table[(crc ^ byte) & 0xFF]
@@ -39,7 +39,7 @@ def _table() -> list[int]:
 
 
 class _CanonicalForm:
-    """A named type is written out where it first occurs, also if another file defines it."""
+    """Writes the canonical form. A named type is written out where it first occurs, even if another file defines it."""
 
     def __init__(self, definitions: Definitions) -> None:
         self._definitions = definitions

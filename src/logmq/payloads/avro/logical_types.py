@@ -1,4 +1,4 @@
-"""Logical types as people write them: amounts of money, dates, times, UUIDs.
+"""Shows Avro's logical types in readable form: decimals, dates, times and UUIDs.
 
     decimal                                    "12.50"
     date, time-millis, time-micros             "2026-01-31", "12:00:00.250000"

@@ -7,12 +7,12 @@ from typing import Any
 
 
 def full_name(schema: Mapping[str, Any], space: str) -> str:
-    """That of a type which is defined in this namespace. Up to its last dot, it is the namespace of what is inside."""
+    """The full name of a type defined in this namespace. Up to its last dot, it is the namespace of nested types."""
     return _qualified(str(schema["name"]), str(schema.get("namespace", space) or ""))
 
 
 def resolved(name: str, space: str, known: Container[str]) -> str:
-    """The full name of the type that `name` refers to in this namespace; it may be none of the known ones."""
+    """The full name that `name` refers to in this namespace. The type may be unknown."""
     full = _qualified(name, space)
     return name if full not in known and name in known else full
 

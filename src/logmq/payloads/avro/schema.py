@@ -1,4 +1,4 @@
-"""Makes readers out of Avro schemas (Avro 1.12, "Schema Declaration")."""
+"""Builds readers from Avro schemas (Avro 1.12, "Schema Declaration")."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class AvroSchema:
 
     @cached_property
     def fingerprint(self) -> bytes:
-        """What names the schema in the single-object encoding."""
+        """The fingerprint that identifies the schema in the single-object encoding."""
         return fingerprint_of(self._schema, self._definitions)
 
     def type_of(self, _: bytes) -> str:
@@ -56,7 +56,7 @@ class AvroSchema:
 
 
 def parse_avro(text: str | bytes, referenced: Iterable[str | bytes] = ()) -> AvroSchema:
-    """The schema in a JSON text. Types that it does not define are in `referenced`, the innermost first.
+    """Parse a schema from JSON. `referenced` has the schemas of the types that it does not define, innermost first.
 
     Raises: UndecodablePayload.
     """
@@ -75,7 +75,7 @@ def parse_avro(text: str | bytes, referenced: Iterable[str | bytes] = ()) -> Avr
 
 
 def is_json_schema(schema: Any) -> bool:
-    """Whether this parsed JSON is a JSON Schema and cannot be one of Avro."""
+    """Whether this parsed JSON is a JSON Schema and cannot be an Avro schema."""
     if not isinstance(schema, dict):
         return False
     if "type" not in schema:
@@ -98,7 +98,7 @@ class _Types:
         self.definitions: dict[str, dict[str, Any]] = {}
 
     def reader(self, schema: Any, space: str) -> Reader:
-        """What reads values of the schema, which stands in this namespace. Raises: UndecodablePayload."""
+        """Build the reader for a schema within this namespace. Raises: UndecodablePayload."""
         if isinstance(schema, str):
             return PRIMITIVES.get(schema) or self._known(schema, space)
         if isinstance(schema, list):
@@ -242,7 +242,7 @@ def _map(value: Reader) -> Reader:
 
 
 def _block(source: AvroInput) -> int:
-    """How many items follow, of an array or a map. A negative count has the size of the items behind it."""
+    """Read the item count of the next block of an array or map. A negative count is followed by the size in bytes."""
     count = source.long()
     if count < 0:
         source.long()

@@ -1,8 +1,8 @@
-"""The bytes of one Avro value, and the types that they can be without a schema of more than a word.
+"""Reads Avro's primitive types from the bytes of one value.
 
 int, long        zigzag varint            boolean   one byte
 float, double    4 or 8 bytes, little-endian        null   nothing
-bytes, string    their size as a long, then they themselves
+bytes, string    their size as a long, then the bytes
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _FLOAT, _DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 
 
 class AvroInput:
-    """Is read from start to end."""
+    """The bytes of one value, which are read from start to end."""
 
     __slots__ = ("_data", "_position", "budget")
 
@@ -30,7 +30,7 @@ class AvroInput:
 
     @property
     def size_left(self) -> int:
-        """Bytes that nothing has read."""
+        """The number of unread bytes."""
         return len(self._data) - self._position
 
     def take(self, size: int) -> bytes:
@@ -50,7 +50,7 @@ class AvroInput:
         return value
 
     def octets(self) -> bytes:
-        """The next bytes that have their size before them. Raises: UndecodablePayload."""
+        """Read a length, and then that many bytes. Raises: UndecodablePayload."""
         data = self.take(self.long())
         self.budget.spend(len(data))
         return data

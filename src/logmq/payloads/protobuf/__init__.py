@@ -1,4 +1,4 @@
-"""Protobuf, by a compiled schema: a file descriptor. The library for it is only loaded here, as few need it."""
+"""Decodes Protobuf with compiled schemas (file descriptors). Its optional library is imported on first use."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def parse_registered(text: str, referenced: Sequence[tuple[str, str]]) -> ProtobufFile:
-    """The schema of a registry, in base64; so are those that it imports, with their paths. Raises: Undecodable."""
+    """Parse a registry's schema and its imports, given by path. Each is in base64. Raises: UndecodablePayload."""
     _check_library()
     from logmq.payloads.protobuf.schema import ProtobufFile  # noqa: PLC0415
 
@@ -20,7 +20,7 @@ def parse_registered(text: str, referenced: Sequence[tuple[str, str]]) -> Protob
 
 
 def parse_descriptor(data: bytes, message: str) -> ProtobufMessage:
-    """A message type by its full name, in the descriptor that protoc made. Raises: Undecodable."""
+    """Find a message type by its full name in a descriptor set from protoc. Raises: UndecodablePayload."""
     _check_library()
     from logmq.payloads.protobuf.schema import message_in  # noqa: PLC0415
 

@@ -1,4 +1,4 @@
-"""Asks a schema registry that speaks the API of Confluent's: Karapace, Apicurio and others do."""
+"""A client for schema registries with Confluent's API, such as Karapace and Apicurio."""
 
 from logmq.payloads.registry.registry import Registry
 

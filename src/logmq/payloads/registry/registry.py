@@ -72,7 +72,7 @@ _PARSERS: Mapping[str, Callable[[str, Sequence[Named]], Schema]] = {
 
 
 class Registry:
-    """One registry. After a failure it is left alone for some seconds."""
+    """A schema registry. After a failure, it is not asked again for some seconds."""
 
     def __init__(self, address: str, ca: Path | None, clock: Clock) -> None:
         self._site = Site(address, ca)
@@ -98,7 +98,7 @@ class Registry:
         return await asyncio.to_thread(parse, found.schema, referenced)
 
     async def _referenced(self, schema: Registered, query: str) -> list[Named]:
-        """All that the schema refers to, each after those to which it refers itself."""
+        """Fetch all schemas that this one refers to, directly or not. Each comes after its own references."""
         found: dict[Reference, Named] = {}
         seen: set[Reference] = set()
 

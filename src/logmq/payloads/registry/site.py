@@ -1,4 +1,4 @@
-"""One web site, whose documents are fetched over HTTP: its address is the only one that is ever contacted.
+"""An HTTP client for the registry's address. It never contacts any other.
 
 So there are neither redirects nor proxies. Each request has its own connection: schemas never change and are kept.
 """
@@ -23,7 +23,7 @@ _BUSY = frozenset(
 
 
 class RegistryUnreachable(UndecodablePayload):
-    """The site does not answer, or would refuse any other request as well, so asking again at once is of no use."""
+    """The registry does not answer or refuses every request, so an immediate retry is useless."""
 
 
 class NotThere(UndecodablePayload):
@@ -31,10 +31,10 @@ class NotThere(UndecodablePayload):
 
 
 class Site:
-    """Answers to GET, from an address such as `https://user:password@registry:8081/path`."""
+    """Sends GET requests to an address such as `https://user:password@registry:8081/path`."""
 
     def __init__(self, address: str, ca: Path | None = None) -> None:
-        """`ca` has the authorities for its certificate, in place of the system's."""
+        """`ca` is a file of CAs that verify the site's certificate instead of the system's."""
         parts = urlsplit(address)
         assert parts.hostname is not None, address
         self._scheme, self._host, self._port = parts.scheme, parts.hostname, parts.port

@@ -84,7 +84,7 @@ def readers_of(broker: BrokerProcess, stack: ExitStack) -> None:
         time.sleep(0.05)
 
 
-def test_decoding_ends_with_its_clients(broker: BrokerProcess) -> None:
+def test_decoding_stops_when_its_clients_disconnect(broker: BrokerProcess) -> None:
     """Metrics are served meanwhile, and afterwards the broker is idle."""
     with ExitStack() as stack:
         readers_of(broker, stack)
@@ -99,7 +99,7 @@ def test_decoding_ends_with_its_clients(broker: BrokerProcess) -> None:
 
 
 def test_decoding_does_not_delay_a_stop(broker: BrokerProcess) -> None:
-    """The broker need not give up on its clients."""
+    """The broker stops without having to abort its clients' requests."""
     with ExitStack() as stack:
         readers_of(broker, stack)
         broker.signal(signal.SIGTERM)

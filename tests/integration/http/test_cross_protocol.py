@@ -65,8 +65,8 @@ def in_base64(data: bytes) -> dict[str, str]:
 # -- HTTP to the others ----------------------------------------------------------------------------------------------
 
 
-def test_a_kafka_client_reads_what_http_made(kafka: Driver, http: httpx.Client, name: str) -> None:
-    """Keys, values, headers and times as they were given; null is null, bytes are bytes."""
+def test_kafka_client_reads_records_produced_over_http(kafka: Driver, http: httpx.Client, name: str) -> None:
+    """Keys, values, headers and timestamps arrive unchanged, including nulls and binary data."""
     offsets = produce(
         http,
         name,
@@ -90,7 +90,7 @@ def test_a_kafka_client_reads_what_http_made(kafka: Driver, http: httpx.Client, 
 
 
 def test_a_kafka_client_reads_lines_and_bytes(kafka: Driver, http: httpx.Client, name: str) -> None:
-    """A long body of lines is many batches, read in order; a body of bytes brings its type."""
+    """A long body of JSON lines becomes many batches, in order. A raw body keeps its content type as a header."""
     lines = "".join(json.dumps({"value": f"{number} {'x' * 500}", "key": str(number)}) + "\n" for number in range(5000))
     answer = http.post(f"/topics/{name}/records", content=lines, headers={"content-type": "application/x-ndjson"})
     assert answer.json()["count"] == 5000
@@ -102,8 +102,8 @@ def test_a_kafka_client_reads_lines_and_bytes(kafka: Driver, http: httpx.Client,
     assert image.content() == Message(BINARY, b"k", (("content-type", b"image/png"),))
 
 
-def test_keys_go_where_kafka_clients_send_them(kafka: Driver, http: httpx.Client, name: str) -> None:
-    """A reader of one partition sees all records of a key, whichever way they came (Kafka's own partitioner)."""
+def test_http_partitions_keys_like_kafka_clients(kafka: Driver, http: httpx.Client, name: str) -> None:
+    """All records of a key are in one partition, whichever protocol produced them."""
     assert http.post("/topics", json={"name": name, "partitions": 7}).status_code == 201
     keys = [f"key-{number}" for number in range(50)]
     answer = http.post(f"/topics/{name}/records", json={"records": [{"value": key, "key": key} for key in keys]})
@@ -117,8 +117,8 @@ def test_keys_go_where_kafka_clients_send_them(kafka: Driver, http: httpx.Client
     assert {key: chooser(key.encode(), list(range(7)), list(range(7))) for key in keys} == places
 
 
-def test_nc_reads_what_http_made(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
-    """On a topic that HTTP made nc sees values by record number, and may add its own."""
+def test_text_client_reads_records_produced_over_http(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+    """It reads the values by record offset, and can add its own."""
     produce(http, name, {"value": "one", "key": "k"}, {"value": {"a": 1}})
     with broker.client() as client:
         client.send(b"CONSUME %s 0 10\n" % name.encode())
@@ -128,7 +128,7 @@ def test_nc_reads_what_http_made(broker: BrokerProcess, http: httpx.Client, name
 
 
 def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str) -> None:
-    """Values become frames at their positions, byte for byte as the specification has them."""
+    """Values are stored as frames, in exactly the format of the specification."""
     broker.ask(b"PRODUCE %s from-nc" % name.encode())
     assert produce(http, name, {"value": "one"}, {"value": in_base64(b"\x00\n")}) == [11, 18]
     http.post(f"/topics/{name}/records", content=b"raw", headers={"content-type": "text/plain"})
@@ -147,8 +147,10 @@ def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http
     assert (broker.data_dir / f"{name}.log").read_bytes() == stored
 
 
-def test_a_kafka_client_reads_what_the_rest_proxy_calls_made(kafka: Driver, http: httpx.Client, name: str) -> None:
-    """Both versions, the cluster's id found as their clients find it."""
+def test_kafka_client_reads_records_produced_through_the_rest_proxy(
+    kafka: Driver, http: httpx.Client, name: str
+) -> None:
+    """With v2 and v3; the cluster id is looked up as REST Proxy clients do it."""
     cluster_id = http.get("/v3/clusters").json()["data"][0]["cluster_id"]
     record = {"key": {"type": "BINARY", "data": "/w=="}, "value": {"type": "STRING", "data": "v3"}}
     answer = http.post(f"/v3/clusters/{cluster_id}/topics/{name}/records", json=record)
@@ -166,7 +168,7 @@ def test_a_kafka_client_reads_what_the_rest_proxy_calls_made(kafka: Driver, http
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_http_reads_what_a_kafka_client_made(kafka: Driver, http: httpx.Client, name: str, codec: str) -> None:
+def test_http_reads_records_of_a_kafka_client(kafka: Driver, http: httpx.Client, name: str, codec: str) -> None:
     """Compressed or not: keys, headers, times and null values; offsets in the middle of a batch."""
     messages = [
         Message(b"text", b"k", (("a", b"1"), ("n", None), ("b", BINARY)), timestamp_ms=NOW_MS),
@@ -191,8 +193,10 @@ def test_http_reads_what_a_kafka_client_made(kafka: Driver, http: httpx.Client, 
     assert hits.count("event: match") == 1
 
 
-def test_http_reads_what_nc_made(broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str) -> None:
-    """Values at byte positions, without keys and times; Kafka clients may have added to them."""
+def test_http_reads_messages_of_a_text_client(
+    broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str
+) -> None:
+    """They have byte offsets and no keys or timestamps, also if Kafka clients have added some."""
     broker.ask(b"PRODUCE %s first" % name.encode(), b'PRODUCE %s {"a": 1}' % name.encode())
     kafka.produce(name, [Message(b"zipped " * 20)], codec="gzip")
     found = read(http, name)

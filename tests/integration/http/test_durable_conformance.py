@@ -49,8 +49,8 @@ def failures(report: dict[str, Any]) -> list[str]:
     ]
 
 
-def test_the_suite_passes_but_for_what_waits(tmp_path: Path) -> None:
-    """All of it but the slow parts, which the long tests run."""
+def test_conformance_suite_passes_without_its_slow_tests(tmp_path: Path) -> None:
+    """The long run includes them."""
     report = run_suite(tmp_path, f"^(?!.*({SLOW}))")
     assert failures(report) == []
     assert report["numPassedTests"] >= 280

@@ -1,4 +1,4 @@
-"""The first HTTP clients of a broker, which has loaded nothing of HTTP until they come."""
+"""The first HTTP clients of a broker, which imports its HTTP modules only when they connect."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from tests.integration.http.raw_client import HOST, RawClient
 GET = b"GET /healthz HTTP/1.1\r\n" + HOST + b"\r\n"
 
 
-def test_all_who_come_first_are_answered(tmp_path: Path) -> None:
-    """Whether they have sent all, a part, several requests or their end; clients of `nc` are served meanwhile."""
+def test_clients_that_connect_while_http_loads_are_answered(tmp_path: Path) -> None:
+    """This holds for whole, partial and pipelined requests. Text clients are served meanwhile."""
     with BrokerProcess(tmp_path / "data", anew=True) as broker:
         clients = [RawClient(broker.port) for _ in range(20)]
         early, *others = clients
@@ -29,14 +29,14 @@ def test_all_who_come_first_are_answered(tmp_path: Path) -> None:
 
 
 def test_a_broker_that_stops_while_it_loads_http_stops_cleanly(tmp_path: Path) -> None:
-    """Whoever waits is dropped."""
+    """Clients that are still waiting are disconnected."""
     with BrokerProcess(tmp_path / "data", anew=True) as broker, RawClient(broker.port) as client:
         client.send(GET)
         broker.stop()
 
 
-def test_who_never_uses_http_does_not_pay_for_it(tmp_path: Path) -> None:
-    """It costs some 9 MiB once it is loaded."""
+def test_http_is_not_loaded_without_http_clients(tmp_path: Path) -> None:
+    """Loading it costs about 9 MiB."""
     with BrokerProcess(tmp_path / "data", anew=True) as broker:
         assert broker.ask(b"PRODUCE t x") == [b"OK 0"]
         before = broker.memory_bytes()

@@ -61,7 +61,7 @@ def differences(shown: Any, found: Any, at: str = "") -> list[str]:
 
 
 def test_the_page_has_exactly_the_calls_that_exist() -> None:
-    """A row each, with the rights that it needs."""
+    """Each call has a row, with the rights that it needs."""
     rows = re.findall(r"^\| ((?:`[A-Z]+ /\S+`(?:, )?)+) \| .* \| (.*) \|$", PAGE, re.MULTILINE)
     found = {call: needs for calls, needs in rows for call in re.findall("`(.*?)`", calls)}
     assert found == {route.name: route.rights.words for route in API_ROUTES}
@@ -72,8 +72,8 @@ def subclasses(kind: type[problems.RequestProblem]) -> set[type[problems.Request
     return {each for below in kind.__subclasses__() for each in {below, *subclasses(below)}}
 
 
-def test_codes_on_the_page_exist() -> None:
-    """Whatever is written like one."""
+def test_error_codes_on_the_page_exist() -> None:
+    """This checks every word that looks like an error code."""
     named = set(re.findall(r"`([A-Z]+(?:_[A-Z]+)+)`", PAGE))
     assert named
     known = {code for _, code in problems._TABLE.values()} | {each.code for each in subclasses(problems.RequestProblem)}
@@ -82,8 +82,8 @@ def test_codes_on_the_page_exist() -> None:
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 @pytest.mark.parametrize("name", ["reference/http", "payloads"])
-def test_the_lines_of_the_page_answer_what_it_says(tmp_path: Path, name: str) -> None:
-    """All of them, one after the other, on a new broker."""
+def test_examples_return_what_the_page_shows(tmp_path: Path, name: str) -> None:
+    """They run in order, on a new broker."""
     wrong = []
     with BrokerProcess(tmp_path / "data", "--sync=never") as broker:
         for line, kind, shown in examples((DOCS / f"{name}.md").read_text()):
@@ -104,8 +104,8 @@ def run(line: str, port: int) -> str:
     return done.stdout
 
 
-def test_the_program_in_python_works(broker: BrokerProcess) -> None:
-    """As it stands there, with a topic that exists."""
+def test_python_example_runs(broker: BrokerProcess) -> None:
+    """It runs unchanged, with an existing topic."""
     (program,) = blocks("python")
     topics = f"http://localhost:{broker.port}/topics"
     urllib.request.urlopen(f"{topics}/orders/records", b"first").close()

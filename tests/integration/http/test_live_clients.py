@@ -1,4 +1,4 @@
-"""Live streams from a real broker: real sockets, many clients, clients that come again, and one that does not read."""
+"""Live streams from a real broker, with many clients, clients that reconnect, and a client that does not read."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def produce_many(broker: BrokerProcess, topic: bytes, numbers: range) -> None:
 
 
 async def test_reconnects_lose_and_repeat_nothing(broker: BrokerProcess, topic: bytes) -> None:
-    """A client that is thrown out again and again while messages come has each of them once, in order."""
+    """A client that is disconnected repeatedly while messages arrive gets each of them once, in order."""
     produce(broker, topic, range(10))
     producing = asyncio.create_task(asyncio.to_thread(produce, broker, topic, range(10, 600), 0.001))
     received: list[Event] = []
@@ -86,7 +86,7 @@ async def test_reconnects_lose_and_repeat_nothing(broker: BrokerProcess, topic: 
     assert values(received) == list(range(600))
 
 
-async def test_fifty_subscribers_get_all(broker: BrokerProcess, topic: bytes) -> None:
+async def test_fifty_subscribers_get_all_events(broker: BrokerProcess, topic: bytes) -> None:
     """The same events, whether a subscriber was there before or joined in the middle."""
     produce(broker, topic, range(1))
 
@@ -107,8 +107,8 @@ async def test_fifty_subscribers_get_all(broker: BrokerProcess, topic: bytes) ->
     assert all(received == all_received[0] for received in all_received)
 
 
-def test_who_does_not_read_is_dropped_and_nobody_else(tmp_path: Path) -> None:
-    """With one line in the log; the others get everything, and the broker holds little meanwhile."""
+def test_only_the_subscriber_that_does_not_read_is_dropped(tmp_path: Path) -> None:
+    """It is logged once, the others get everything, and the broker's memory stays bounded."""
     count, padding = 24_000, b"x" * KIB
     with BrokerProcess(tmp_path / "data", "--sync=never") as broker:
         produce(broker, b"t", range(1))
@@ -154,8 +154,8 @@ def drain(connection: socket.socket, until: bytes | None = None) -> bytes:
     return received
 
 
-async def test_a_recreated_topic_is_another_one(broker: BrokerProcess, topic: bytes) -> None:
-    """The stream ends with a problem; the id of its last event leads to all of the new topic, and says so."""
+async def test_recreating_a_topic_ends_its_streams(broker: BrokerProcess, topic: bytes) -> None:
+    """The stream ends with a problem. Resuming from its last event id reads the whole new topic, with a notice."""
     name = topic.decode()
     produce(broker, topic, range(20))
     received: list[Event] = []
@@ -176,8 +176,8 @@ async def test_a_recreated_topic_is_another_one(broker: BrokerProcess, topic: by
     assert values(again) == [100, 101, 102]
 
 
-async def test_sent_and_skipped_is_what_was_produced(broker: BrokerProcess, topic: bytes) -> None:
-    """A sampled subscriber of a fast topic knows to the record how much it does not see."""
+async def test_sent_and_skipped_records_add_up(broker: BrokerProcess, topic: bytes) -> None:
+    """A sampled subscriber of a fast topic is told exactly how many records it missed."""
     produce(broker, topic, range(1))
     async with client_of(broker) as client:
         stream = follow(client, topic.decode(), offset="earliest", rate_max=20)
@@ -197,8 +197,8 @@ async def test_sent_and_skipped_is_what_was_produced(broker: BrokerProcess, topi
     assert 20 <= sent <= 20 * (took_s + 2)
 
 
-async def test_a_stop_ends_streams(tmp_path: Path) -> None:
-    """EventSource connects anew, a WebSocket is told why; neither holds the broker up."""
+async def test_stopping_the_broker_ends_streams(tmp_path: Path) -> None:
+    """An EventSource reconnects and a WebSocket gets the reason. Neither delays the stop."""
     with BrokerProcess(tmp_path / "data", "--drain-timeout-ms=90s") as broker:
         produce(broker, b"t", range(1))
         async with client_of(broker) as client, connect(f"ws://127.0.0.1:{broker.port}/topics/t/stream") as socket:
@@ -217,8 +217,8 @@ async def test_a_stop_ends_streams(tmp_path: Path) -> None:
             await asyncio.to_thread(broker.wait)
 
 
-def test_an_old_proxy_gets_events_without_chunks(broker: BrokerProcess, topic: bytes) -> None:
-    """nginx asks with HTTP/1.0 unless told otherwise; the stream is the bytes until the connection ends."""
+def test_http_1_0_gets_events_without_chunked_encoding(broker: BrokerProcess, topic: bytes) -> None:
+    """nginx uses HTTP/1.0 by default. The stream then ends with the connection."""
     produce(broker, topic, range(3))
     with RawClient(broker.port) as client:
         client.send(b"GET /topics/%b/stream?offset=earliest HTTP/1.0\r\n\r\n" % topic)
@@ -239,7 +239,7 @@ def test_an_old_proxy_gets_events_without_chunks(broker: BrokerProcess, topic: b
 
 
 async def test_a_websocket_produces_and_follows(broker: BrokerProcess, topic: bytes) -> None:
-    """Answers come in the order of the messages, problems among them; the records come back as they are stored."""
+    """Responses and problems come in the order of the messages, and the records come back as they are stored."""
     produce(broker, topic, range(3))
     url = f"ws://127.0.0.1:{broker.port}{STREAM.format(topic.decode())}?offset=earliest"
     async with connect(url) as socket:
@@ -270,8 +270,8 @@ async def test_a_websocket_produces_and_follows(broker: BrokerProcess, topic: by
     assert [record["value"] for record in records] == [*map(str, range(3)), *map(str, range(100))]
 
 
-async def test_a_websocket_goes_on_where_it_was(broker: BrokerProcess, topic: bytes) -> None:
-    """By the position of its last message, which browsers cannot send as a header."""
+async def test_websocket_resumes_from_its_last_position(broker: BrokerProcess, topic: bytes) -> None:
+    """The position is a parameter, because browsers cannot set headers on a WebSocket."""
     produce(broker, topic, range(5))
     url = f"ws://127.0.0.1:{broker.port}{STREAM.format(topic.decode())}"
     async with connect(f"{url}?offset=earliest") as socket:
@@ -281,8 +281,8 @@ async def test_a_websocket_goes_on_where_it_was(broker: BrokerProcess, topic: by
     assert [message["record"]["value"] for message in messages if message["type"] == "record"] == list("01234")
 
 
-async def test_pages_of_other_sites_get_no_websocket(broker: BrokerProcess, topic: bytes) -> None:
-    """Nor does one who asks for what is not there: each with a problem instead."""
+async def test_websocket_handshake_is_refused_with_a_problem(broker: BrokerProcess, topic: bytes) -> None:
+    """This applies to pages of other sites, and to requests for something that does not exist."""
     produce(broker, topic, range(1))
     url = f"ws://127.0.0.1:{broker.port}"
     for path, origin, code in (
@@ -295,8 +295,8 @@ async def test_pages_of_other_sites_get_no_websocket(broker: BrokerProcess, topi
         assert json.loads(refused.value.response.body or b"")["code"] == code
 
 
-def test_a_websocket_that_does_not_read_is_told_so(tmp_path: Path) -> None:
-    """Behind all that waited for it comes the code for a broken rule."""
+def test_websocket_that_does_not_read_is_closed(tmp_path: Path) -> None:
+    """It gets its buffered messages, and then the close code for a policy violation."""
     with BrokerProcess(tmp_path / "data", "--sync=never") as broker:
         produce(broker, b"t", range(1))
         with RawClient(broker.port, receive_buffer_size=4 * KIB) as client:

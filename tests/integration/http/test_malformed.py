@@ -1,7 +1,4 @@
-"""Bad HTTP, sent to a real broker by raw sockets: each gets a problem document, and nobody else notices.
-
-Nothing of it may be logged as an accident: the fixture looks at what the broker printed.
-"""
+"""Malformed HTTP sent to a real broker gets a problem document. It affects no other client, and logs no traceback."""
 
 from __future__ import annotations
 
@@ -90,8 +87,8 @@ def client(broker: BrokerProcess) -> Iterator[RawClient]:
         pytest.param(b"GET http://localhost:x/topics HTTP/1.1\r\n" + HOST + b"\r\n", id="absolute-with-no-port"),
     ],
 )
-def test_what_is_no_http_gets_a_problem_and_ends_its_connection(client: RawClient, request_: bytes) -> None:
-    """400, once; what stands behind it is never taken for a request."""
+def test_invalid_http_gets_400_and_is_disconnected(client: RawClient, request_: bytes) -> None:
+    """The bytes that follow it are never parsed as a request."""
     answer = client.ask(request_ + GET + b"\r\n")
     assert (answer.status, answer.problem["code"]) == (400, "MALFORMED_REQUEST")
     assert answer.headers["connection"] == "close"
@@ -123,27 +120,29 @@ def test_what_is_no_http_gets_a_problem_and_ends_its_connection(client: RawClien
         "endless-trailer",
     ],
 )  # fmt: skip
-def test_what_is_too_much_or_of_no_use_is_told_so(client: RawClient, request_: bytes, status: int, code: str) -> None:
-    """The answer can be read although the client is still sending."""
+def test_oversized_or_unsupported_requests_are_refused(
+    client: RawClient, request_: bytes, status: int, code: str
+) -> None:
+    """The client can read the response although it is still sending."""
     answer = client.ask(request_)
     assert (answer.status, answer.problem["code"]) == (status, code)
 
 
-def test_empty_lines_without_end_are_no_requests(client: RawClient) -> None:
-    """A few are skipped, as RFC 9112 (2.2) has it."""
+def test_endless_empty_lines_are_refused(client: RawClient) -> None:
+    """A few are skipped, as RFC 9112 (2.2) recommends."""
     assert client.get("/topics").status == 200
     assert client.ask(b"\r\n" * 10 + GET + b"\r\n").status == 200
     assert client.ask(b"\r\n" * 1_000_000).problem["code"] == "HEADERS_TOO_LARGE"
 
 
-def test_the_largest_lengths_are_too_large_at_once(client: RawClient) -> None:
-    """Before any of the body has come."""
+def test_huge_content_length_is_refused_at_once(client: RawClient) -> None:
+    """The broker does not wait for the body."""
     answer = client.ask(POST + b"Content-Length: 18446744073709551615\r\n\r\n")
     assert (answer.status, answer.problem["code"]) == (413, "BODY_TOO_LARGE")
 
 
-def test_a_body_over_the_limit_is_refused_while_it_comes(broker: BrokerProcess) -> None:
-    """Chunked, so that nobody knows before; memory does not grow by more than the limit."""
+def test_chunked_body_over_the_limit_is_refused(broker: BrokerProcess) -> None:
+    """Its size is not known in advance. Memory grows by no more than the limit."""
     mark = broker.memory_mark()
     chunk = b"100000\r\n" + b" " * MIB + b"\r\n"
     with RawClient(broker.port) as client:
@@ -158,33 +157,33 @@ def test_a_body_over_the_limit_is_refused_while_it_comes(broker: BrokerProcess) 
 
 
 def test_http_1_0_needs_no_host(client: RawClient) -> None:
-    """And its connection ends with the answer."""
+    """The connection is closed after the response."""
     assert client.ask(b"GET /topics HTTP/1.0\r\n\r\n").status == 200
     assert client.is_closed()
 
 
-def test_a_whole_url_is_taken_by_its_own_host(client: RawClient) -> None:
-    """As proxies send it; Host does not count then, so that no name gets by the check of it."""
+def test_absolute_url_overrides_the_host_header(client: RawClient) -> None:
+    """Proxies send such URLs. Their host is the one that is checked, so it cannot bypass the check."""
     assert client.ask(b"GET http://localhost:8080/topics HTTP/1.1\r\n" + HOST + b"\r\n").status == 200
     answer = client.ask(b"GET http://evil.example/topics HTTP/1.1\r\n" + HOST + b"\r\n")
     assert (answer.status, answer.problem["code"]) == (421, "HOST_NOT_ALLOWED")
 
 
-def test_options_may_ask_for_the_whole_server(client: RawClient) -> None:
-    """`OPTIONS *` is a ping; no other method goes with it."""
+def test_only_options_accepts_an_asterisk_as_its_target(client: RawClient) -> None:
+    """`OPTIONS *` is a ping."""
     assert client.ask(b"OPTIONS * HTTP/1.1\r\n" + HOST + b"\r\n").status == 204
     assert client.ask(b"GET * HTTP/1.1\r\n" + HOST + b"\r\n").status == 404
 
 
-def test_trace_shows_nothing(client: RawClient) -> None:
-    """It would repeat headers that a page must not see."""
+def test_trace_does_not_echo_the_request(client: RawClient) -> None:
+    """It would reveal headers that a page must not see."""
     answer = client.ask(b"TRACE /topics HTTP/1.1\r\n" + HOST + b"Cookie: secret\r\n\r\n")
     assert (answer.status, answer.problem["code"]) == (405, "METHOD_NOT_ALLOWED")
     assert b"secret" not in answer.body
 
 
 def test_a_request_after_an_error_is_answered(client: RawClient) -> None:
-    """An error of the request is none of the connection."""
+    """An invalid request does not close the connection."""
     for path, status in (("/nothing", 404), ("/topics?x=1", 400), ("/topics/none", 404), ("/topics", 200)):
         assert client.get(path).status == status
     body = b'{"name": '
@@ -193,7 +192,7 @@ def test_a_request_after_an_error_is_answered(client: RawClient) -> None:
 
 
 def test_pipelined_requests_are_answered_in_order(client: RawClient) -> None:
-    """Good ones, bad ones and bodies between them, however the bytes are cut."""
+    """Valid and invalid requests with bodies are mixed, and the bytes are split at arbitrary places."""
     body = b'{"name": "pipelined"}'
     one = (
         b"GET /none HTTP/1.1\r\n"
@@ -212,8 +211,8 @@ def test_pipelined_requests_are_answered_in_order(client: RawClient) -> None:
     assert statuses == [404, 201, 200] + [404, 409, 200] * 99
 
 
-def test_a_client_that_waits_to_be_told_to_go_on_is_told(client: RawClient) -> None:
-    """`Expect: 100-continue`: 100 before the body; a refusal instead, if the head says enough."""
+def test_expect_100_continue(client: RawClient) -> None:
+    """The broker sends 100 before the body, or refuses at once if the headers are reason enough."""
     head = POST + b"Expect: 100-continue\r\n"
     body = b'{"name": "expected"}'
     assert client.ask(head + b"Content-Length: %d\r\n\r\n" % len(body)).status == 100
@@ -223,8 +222,8 @@ def test_a_client_that_waits_to_be_told_to_go_on_is_told(client: RawClient) -> N
     assert client.is_closed()
 
 
-def test_a_wish_for_http_2_is_ignored(client: RawClient) -> None:
-    """Java's HTTP client has it with the first request, with a body as well."""
+def test_upgrade_to_http_2_is_ignored(client: RawClient) -> None:
+    """Java's HTTP client asks for it in its first request, even if that has a body."""
     wish = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAAAAIAAAABAAMAAABk\r\n"
     body = b'{"name": "upgraded"}'
     assert client.ask(POST + wish + b"Content-Length: %d\r\n\r\n" % len(body) + body).status == 201
@@ -252,7 +251,7 @@ STREAM = b"GET /topics/large/stream HTTP/1.1\r\n" + SOCKET
     ids=["no-key", "short-key", "version-99", "body", "post", "no-topic", "no-page", "sound"],
 )
 def test_a_broken_websocket_handshake_is_refused(client: RawClient, head: bytes, status: int) -> None:
-    """Like a request; a sound one opens the socket."""
+    """It gets a problem document, while a valid handshake opens the socket."""
     assert client.send(head + b"\r\n").answer(to_head=True).status == status
 
 
@@ -265,8 +264,8 @@ def test_a_websocket_of_another_sites_page_is_refused(client: RawClient, origin:
     assert client.send(head).answer(to_head=True).status == status
 
 
-def test_other_sites_and_other_names_are_refused(client: RawClient) -> None:
-    """A form as text/plain, and a name that somebody pointed here."""
+def test_cross_site_requests_and_dns_rebinding_are_refused(client: RawClient) -> None:
+    """Examples are a form sent as text/plain, and a foreign host name that resolves to the broker."""
     body = b'{"name": "forged"}'
     form = b"Content-Type: text/plain\r\nContent-Length: %d\r\n" % len(body)
     for origin in (b"http://evil.example", b"null"):
@@ -285,15 +284,15 @@ def test_other_sites_and_other_names_are_refused(client: RawClient) -> None:
 # -- clients that leave, and clients that do not read ------------------------------------------------------------------
 
 
-def test_a_client_that_ends_its_side_is_answered(client: RawClient) -> None:
-    """`nc -N` does that behind its last request."""
+def test_half_closed_client_gets_its_response(client: RawClient) -> None:
+    """`nc -N` closes its side after its last request."""
     client.send((GET + b"\r\n") * 3).end()
     assert [client.answer().status for _ in range(3)] == [200] * 3
     assert client.is_closed()
 
 
-def test_clients_that_vanish_in_the_middle_leave_nothing(broker: BrokerProcess) -> None:
-    """In the head, in the body, while they wait, and while a large answer is on its way."""
+def test_disconnected_clients_leave_nothing_behind(broker: BrokerProcess) -> None:
+    """They disconnect in the headers, in the body, during a long poll, and during a large response."""
     before = broker.descriptor_count()
     read = b"GET /topics/large/records?count=8000&bytes_max=16000000 HTTP/1.1\r\n" + HOST + b"\r\n"
     wait = b"GET /topics/large/records?offset=latest&timeout_ms=60000 HTTP/1.1\r\n" + HOST + b"\r\n"
@@ -311,7 +310,7 @@ def test_clients_that_vanish_in_the_middle_leave_nothing(broker: BrokerProcess) 
 
 
 def test_a_client_that_does_not_read_is_dropped(broker: BrokerProcess) -> None:
-    """After slow_reader_timeout_ms, with a log line; what waits for it is bounded, and others go on."""
+    """This happens after slow_reader_timeout_ms and is logged. Its buffer is bounded, and other clients are served."""
     read = b"GET /topics/large/records?count=8000&bytes_max=16000000 HTTP/1.1\r\n" + HOST + b"\r\n"
     mark = broker.memory_mark()
     with RawClient(broker.port, receive_buffer_size=4 * KIB) as client:
@@ -323,7 +322,7 @@ def test_a_client_that_does_not_read_is_dropped(broker: BrokerProcess) -> None:
 
 
 def test_a_thousand_idle_connections_cost_little(broker: BrokerProcess) -> None:
-    """Each has asked once, and waits: under 16 KiB."""
+    """After one request, each of them uses less than 16 KiB."""
     clients = [RawClient(broker.port) for _ in range(100)]
     for client in clients:
         assert client.get("/topics").status == 200

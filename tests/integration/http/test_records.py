@@ -1,4 +1,4 @@
-"""Records over HTTP against a real broker: what lasts, what is bounded, and what happens when somebody goes."""
+"""Records over HTTP on a real broker: durability, memory limits, and clients that disconnect."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ def lines_request(topic: str) -> bytes:
     ).encode()
 
 
-def test_what_was_answered_survives_kill_9(tmp_path: Path) -> None:
-    """Each form of body; the broker is killed right behind the answers."""
+def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
+    """The broker is killed right after the responses, for each type of body."""
     with BrokerProcess(tmp_path / "data") as broker:
         url = f"http://127.0.0.1:{broker.port}/topics/t/records"
         with httpx.Client(timeout=60) as http:
@@ -60,7 +60,7 @@ def test_what_was_answered_survives_kill_9(tmp_path: Path) -> None:
         assert [record["value"] for record in page["records"]] == ["x" * 1000, "raw"]
 
 
-def test_a_body_without_end_takes_bounded_memory(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_streaming_body_uses_bounded_memory(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
     """100 MB of lines in one request."""
     http.post(f"/topics/{name}/records", content=LINE, headers={"content-type": "application/x-ndjson"})
     piece = LINE * 1000
@@ -77,7 +77,7 @@ def test_a_body_without_end_takes_bounded_memory(broker: BrokerProcess, http: ht
 
 
 def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
-    """Somebody who pipes a log file into the broker sees its lines stored, not only at the end."""
+    """If a log file is piped into the broker, its lines are stored as they arrive."""
     with RawClient(broker.port) as client:
         client.send(lines_request(name))
         for count in (1, 2, 3):
@@ -89,8 +89,8 @@ def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http
         assert json.loads(client.answer().body)["count"] == 3
 
 
-def test_a_client_that_goes_in_the_middle_of_lines(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
-    """What was committed stays, half a line does not get in, and the broker goes on without a word of error."""
+def test_disconnecting_in_the_middle_of_a_line(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+    """Committed lines stay, the partial line is not stored, and no error is logged."""
     before = broker.output.text
     with RawClient(broker.port) as client:
         client.send(lines_request(name) + chunk(LINE * 3 + LINE[:50]))
@@ -113,7 +113,7 @@ def test_a_wrong_line_is_answered_while_the_client_still_sends(broker: BrokerPro
 
 
 def test_a_long_poll_ends_when_the_broker_stops(tmp_path: Path) -> None:
-    """It is answered, empty, rather than cut off; the stop does not wait for its time to pass."""
+    """It gets an empty response, and the stop does not wait for its timeout."""
     with BrokerProcess(tmp_path / "data", "--drain-timeout-ms=90s") as broker, RawClient(broker.port) as poll:
         url = f"http://127.0.0.1:{broker.port}/topics/t/records"
         httpx.post(url, json={"value": "x"}, timeout=60)
@@ -140,7 +140,7 @@ def test_a_long_poll_is_woken_by_any_protocol(broker: BrokerProcess, http: httpx
 
 
 def test_search_finds_the_needle_in_many_megabytes(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
-    """With progress, and everybody else is served meanwhile."""
+    """It reports its progress, and other clients are served meanwhile."""
     records = [{"value": "x" * 1000} for _ in range(5000)]
     for _ in range(4):
         http.post(f"/topics/{name}/records", json={"records": records})

@@ -99,14 +99,14 @@ def _cluster_id(broker: BrokerProcess) -> str:
 
 
 @pytest.mark.parametrize(("method", "path"), CALLS)
-def test_a_call_keeps_to_its_document(served: tuple[BrokerProcess, Any], method: str, path: str) -> None:
-    """The first requests of a long row."""
+def test_responses_match_the_openapi_document(served: tuple[BrokerProcess, Any], method: str, path: str) -> None:
+    """This sends a few generated requests for each call."""
     check(served, method, path, EXAMPLES)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("method", "path"), CALLS)
-def test_a_call_keeps_to_its_document_for_long(served: tuple[BrokerProcess, Any], method: str, path: str) -> None:
-    """The whole row."""
+def test_responses_match_the_openapi_document_long(served: tuple[BrokerProcess, Any], method: str, path: str) -> None:
+    """This sends many more."""
     check(served, method, path, EXAMPLES_LONG)

@@ -1,4 +1,4 @@
-"""The flags of `logmq serve` mean the same whether they are read at once or by click."""
+"""The flags of `logmq serve` mean the same to the fast parser and to click."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def read_by_click(words: list[str]) -> dict[str, Any]:
 
 
 @given(st.lists(WORDS, max_size=4))
-def test_both_read_the_same(groups: list[tuple[str, ...]]) -> None:
-    """What is read at once, click reads alike; all else is left to it."""
+def test_fast_parser_agrees_with_click(groups: list[tuple[str, ...]]) -> None:
+    """It either returns the same flags, or leaves the command line to click."""
     words = [word for group in groups for word in group]
     flags = read_flags(words)
     if flags is not None:
@@ -58,6 +58,6 @@ def test_both_read_the_same(groups: list[tuple[str, ...]]) -> None:
         ("8080", None),
     ],
 )
-def test_plain_flags_are_read_at_once(line: str, flags: dict[str, Any] | None) -> None:
-    """Both ways to write a value, switches and repeated flags; nothing else."""
+def test_fast_parser_handles_simple_flags(line: str, flags: dict[str, Any] | None) -> None:
+    """These are `--flag value`, `--flag=value`, switches and repeated flags."""
     assert read_flags(line.split()) == flags

@@ -1,4 +1,4 @@
-"""`logmq acl`: what goes to the broker, what is printed for people and for programs."""
+"""`logmq acl`: the requests that it sends, and its output as a table and as JSON."""
 
 from __future__ import annotations
 
@@ -11,10 +11,8 @@ from tests.unit.client.scripted_broker import ScriptedBroker
 LISTED = b"ACL allow User:alice read topic:logs.* *\nACL deny User:CN=app,O=Our%20Company all cluster 10.0.0.7\nEND 2\n"
 
 
-def test_rules_are_a_table_for_people_and_json_for_programs(
-    broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """One line a rule; an empty list says what that means."""
+def test_list_prints_a_table_or_json(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Each rule is one line. An empty list is explained."""
     broker.answers[b"ACLS"] = LISTED
     assert logmq("acl", "list") == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -39,8 +37,8 @@ def test_rules_are_a_table_for_people_and_json_for_programs(
     assert "only superusers have access" in capsys.readouterr().err
 
 
-def test_a_rule_an_operation_is_sent(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """Several operations are several rules; what is typed and what is sent are the same rule."""
+def test_each_operation_becomes_one_rule(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """The rules that are sent are those that were typed."""
     for line in (
         b"ACL add allow User:alice read topic:orders *",
         b"ACL add allow User:alice describe_configs topic:orders *",
@@ -64,9 +62,9 @@ def test_a_rule_an_operation_is_sent(broker: ScriptedBroker, capsys: pytest.Capt
         ("alice", "read", "orders"),
     ],
 )
-def test_what_is_no_rule_is_a_mistake_of_the_command_line(
+def test_invalid_rule_is_a_usage_error(
     words: tuple[str, ...], broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing is sent, and the reason is said."""
+    """The command prints the reason and sends nothing."""
     assert logmq("acl", "add", *words) == 2
     assert capsys.readouterr().err.startswith("logmq: ")

@@ -1,4 +1,4 @@
-"""`logmq consume`: what is printed, from where, and when it ends."""
+"""`logmq consume`: what it prints, where it starts, and when it exits."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def messages(broker: ScriptedBroker) -> None:
 
 
 def test_raw_messages_are_their_bytes_and_a_newline(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """From the start to the end of the log, nothing on standard error."""
+    """The whole log is printed, and nothing goes to standard error."""
     assert logmq("consume", "t") == 0
     captured = capfdbinary.readouterr()
     assert (captured.out, captured.err) == (b"one\ntwo\n\xff\n\n", b"")
 
 
-def test_json_messages_are_an_object_a_line(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """Offset, partition and value; bytes that are not UTF-8 as base64."""
+def test_json_format_prints_one_object_per_line(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+    """It has the offset, the partition and the value, which is base64 unless it is UTF-8."""
     assert logmq("consume", "t", "--format", "json") == 0
     assert [json.loads(line) for line in capfdbinary.readouterr().out.splitlines()] == [
         {"offset": 0, "partition": 0, "value": "one"},
@@ -52,15 +52,15 @@ def test_json_messages_are_an_object_a_line(capfdbinary: pytest.CaptureFixture[b
         (["-f", "--from", "7", "-n", "1"], b"two\n"),
     ],
 )
-def test_offsets_and_counts_bound_what_is_printed(
+def test_from_and_count_limit_the_output(
     args: list[str], out: bytes, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
-    """`--from` is where to begin (at or after), `--count` how many at most, with and without --follow."""
+    """Printing starts at or after `--from` and stops after `--count` messages, with and without --follow."""
     assert logmq("consume", "t", *args) == 0
     assert capfdbinary.readouterr().out == out
 
 
-def test_what_came_before_an_error_is_printed(
+def test_messages_before_an_error_are_printed(
     broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """A damaged record ends the output with exit code 1 after all that could be read."""
@@ -70,8 +70,8 @@ def test_what_came_before_an_error_is_printed(
     assert (captured.out, captured.err) == (b"one\n", b"logmq: t/0 from 7 to 14 (DAMAGED)\n")
 
 
-def test_a_follower_prints_what_comes_at_once(broker: ScriptedBroker) -> None:
-    """A message is printed when it is there, without waiting for more."""
+def test_follower_prints_each_message_at_once(broker: ScriptedBroker) -> None:
+    """It does not wait for more messages."""
     with subprocess.Popen(
         [sys.executable, "-m", "logmq", "consume", "t", "--follow", "--count", "4", "--from", "7"],
         stdout=subprocess.PIPE,
@@ -84,8 +84,8 @@ def test_a_follower_prints_what_comes_at_once(broker: ScriptedBroker) -> None:
         assert process.wait(10) == 0
 
 
-def test_a_group_goes_on_where_it_stopped(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """Each run begins behind what the one before printed; --from counts for a group that has committed nothing."""
+def test_group_resumes_where_it_stopped(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+    """Each run starts after the previous run's output. --from applies only if nothing was committed."""
     assert logmq("consume", "t", "--group", "g", "--from", "7", "--count", "1") == 0
     assert capfdbinary.readouterr().out == b"two\n"
     assert logmq("consume", "t", "--group", "g", "--from", "earliest") == 0
@@ -98,7 +98,7 @@ def test_a_group_goes_on_where_it_stopped(broker: ScriptedBroker, capfdbinary: p
 def test_a_group_commits_only_what_was_printed(
     broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
-    """Messages that came in but were beyond the count stay for the next run; without messages nothing is committed."""
+    """Messages beyond the count are left for the next run. Without messages, nothing is committed."""
     assert logmq("consume", "t", "--group", "g", "--follow", "--count", "2") == 0
     assert logmq("consume", "t", "--group", "h", "--from", "latest") == 0
     assert [line for line in broker.lines if line.startswith(b"COMMIT ")] == [b"COMMIT g t 14"]
@@ -106,15 +106,15 @@ def test_a_group_commits_only_what_was_printed(
 
 
 def test_a_group_with_members_is_refused(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """What the broker says to a commit is shown, with exit code 1, and a name that is none is not sent."""
+    """The broker's refusal is printed, with exit code 1. An invalid group name is not sent at all."""
     broker.answers[b"COMMIT busy t 20"] = b"ERR GROUP_HAS_MEMBERS group 'busy' has members\n"
     assert logmq("consume", "t", "--group", "busy") == 1
     assert b"has members" in capfdbinary.readouterr().err
     assert logmq("consume", "t", "--group", "two words") == 2
 
 
-def test_a_silent_connection_may_be_closed(broker: ScriptedBroker) -> None:
-    """When the broker closed the connection for commits meanwhile, the commit is made on a new one."""
+def test_commit_reconnects_after_an_idle_timeout(broker: ScriptedBroker) -> None:
+    """If the broker has closed the connection for commits, a new one is opened."""
 
     async def commit_twice() -> None:
         async with aclosing(GroupPosition(parse_address(broker.address), "g", "t", is_plain=True)) as place:
@@ -148,15 +148,17 @@ def partitions(broker: ScriptedBroker) -> None:
         (["t/1", "--from", "5"], b"2\n"),
     ],
 )
-def test_a_topic_is_all_its_partitions(args: list[str], out: bytes, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """One after the other, unless one is named; --count is for all together."""
+def test_all_partitions_are_read_by_default(
+    args: list[str], out: bytes, capfdbinary: pytest.CaptureFixture[bytes]
+) -> None:
+    """They are printed one after the other, and --count applies to their total."""
     assert logmq("consume", *args) == 0
     assert capfdbinary.readouterr().out == out
 
 
 @pytest.mark.usefixtures("partitions")
-def test_an_offset_belongs_to_one_partition(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """A number for several partitions is refused, with the way to name one."""
+def test_numeric_offset_needs_a_single_partition(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+    """The error shows how to name one."""
     assert logmq("consume", "t", "--from", "5") == 2
     assert b"name one, such as t/0" in capfdbinary.readouterr().err
 
@@ -175,7 +177,7 @@ def test_all_partitions_are_followed_at_once(broker: ScriptedBroker, capfdbinary
 def test_an_error_of_one_followed_partition_ends_the_command(
     broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
-    """It is not lost while the others go on."""
+    """The other partitions do not hide it."""
     broker.answers[b"FOLLOW t/1 earliest"] = b"ERR DAMAGED t/1 from 0 to 5\n"
     assert logmq("consume", "t", "--follow") == 1
     assert capfdbinary.readouterr().err == b"logmq: t/1 from 0 to 5 (DAMAGED)\n"

@@ -1,4 +1,4 @@
-"""`logmq group`: what goes to the broker, what is printed for people and for programs."""
+"""`logmq group`: the requests that it sends, and its output as a table and as JSON."""
 
 from __future__ import annotations
 
@@ -12,10 +12,8 @@ LISTED = b"GROUP Empty 0 billing\nGROUP Stable 3 a name with spaces\nEND 2\n"
 DESCRIBED = b"GROUP Empty 0 billing\nOFFSET orders/2 1040 2000 960\nOFFSET payments/0 7 7 0\nEND 2\n"
 
 
-def test_the_list_is_a_table_for_people_and_json_for_programs(
-    broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """One line a group, whatever its name holds; an empty list says how a group comes about."""
+def test_list_prints_a_table_or_json(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Each group is one line, whatever its name contains. An empty list explains how groups are created."""
     broker.answers[b"GROUPS"] = LISTED
     assert logmq("group", "list") == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -31,7 +29,7 @@ def test_the_list_is_a_table_for_people_and_json_for_programs(
 
 
 def test_a_group_is_described_with_its_lag(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """One line a partition, for people; the same facts as JSON."""
+    """The table has a line for each partition, and the JSON has the same facts."""
     broker.answers[b"GROUP billing"] = DESCRIBED
     assert logmq("group", "describe", "billing") == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -52,8 +50,10 @@ def test_a_group_is_described_with_its_lag(broker: ScriptedBroker, capsys: pytes
     }
 
 
-def test_a_group_with_members_shows_who_reads_what(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """A table of members before that of offsets, partitions in few words; as JSON each one of them."""
+def test_describe_shows_the_partitions_of_each_member(
+    broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The table abbreviates ranges of partitions, and the JSON lists each one."""
     broker.answers[b"GROUP billing"] = (
         b"GROUP Stable 2 billing\nMEMBER 10.0.0.7 app app-1 with words\n"
         b"READS orders/0\nREADS orders/1\nREADS orders/2\nREADS orders/7\nREADS payments/0\n"
@@ -77,8 +77,8 @@ def test_a_group_with_members_shows_who_reads_what(broker: ScriptedBroker, capsy
     assert (readers[0]["member_id"], readers[1]["host"]) == ("app-1 with words", "10.0.0.8")
 
 
-def test_a_group_is_moved_to_a_number_or_an_end(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """earliest and latest are looked up first; anything else is not an offset, and nothing is sent."""
+def test_seek_accepts_a_number_earliest_or_latest(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """The two words are resolved to offsets first. Anything else is refused before a request is sent."""
     broker.topics, broker.ends = {b"orders": [b"one"]}, {b"orders": 7}
     assert logmq("group", "seek", "billing", "orders", "5") == 0
     assert logmq("group", "seek", "billing", "orders", "latest") == 0
@@ -93,8 +93,8 @@ def test_a_group_is_moved_to_a_number_or_an_end(broker: ScriptedBroker, capsys: 
     assert "has no partition 5" in capsys.readouterr().err
 
 
-def test_a_group_is_not_moved_out_of_the_log(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """Beyond the end it would silently skip the messages up to there."""
+def test_seek_refuses_an_offset_outside_the_log(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """An offset beyond the end would silently skip future messages."""
     broker.topics, broker.ends = {b"orders": [b"one"]}, {b"orders": 7}
     assert logmq("group", "seek", "billing", "orders", "8") == 2
     assert "orders/0 has offsets from 0 to 7, not 8" in capsys.readouterr().err
@@ -102,7 +102,7 @@ def test_a_group_is_not_moved_out_of_the_log(broker: ScriptedBroker, capsys: pyt
 
 
 def test_deleting_asks_first(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """With nobody at the terminal it needs --yes."""
+    """Without a terminal it needs --yes."""
     assert logmq("group", "delete", "billing") == 2
     assert broker.lines == []
     assert logmq("group", "delete", "billing", "--yes") == 0
@@ -110,8 +110,8 @@ def test_deleting_asks_first(broker: ScriptedBroker, capsys: pytest.CaptureFixtu
     assert "deleted group billing" in capsys.readouterr().err
 
 
-def test_what_the_broker_refuses_is_shown(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """Its code and reason, and exit code 1."""
+def test_broker_errors_are_printed(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """The command prints the code and the reason, and exits with 1."""
     broker.answers[b"GROUP nobody"] = b"ERR UNKNOWN_GROUP there is no group 'nobody'\n"
     broker.answers[b"FORGET busy"] = b"ERR GROUP_HAS_MEMBERS group 'busy' has members\n"
     assert logmq("group", "describe", "nobody") == 1

@@ -39,13 +39,12 @@ def test_a_message_on_the_command_line_prints_its_offset(
     assert broker.topics == {b"t": [b"hello world", b"two\nlines"]}
 
 
-def test_bytes_that_are_no_text_arrive_as_they_were_typed(broker: ScriptedBroker) -> None:
-    """A message that is not UTF-8 goes through the command line unharmed."""
+def test_non_utf8_argument_is_stored_unchanged(broker: ScriptedBroker) -> None:
     assert logmq("produce", "t", os.fsdecode(b"\xff\xfe")) == 0
     assert broker.topics == {b"t": [b"\xff\xfe"]}
 
 
-def test_the_partition_stands_behind_the_topic(broker: ScriptedBroker) -> None:
+def test_partition_follows_the_topic_after_a_slash(broker: ScriptedBroker) -> None:
     """`orders/2` is partition 2 of orders, as in the text protocol. A broker that does not know SEND gets PRODUCE."""
     assert logmq("produce", "t/2", "x") == 0
     assert broker.lines == [b"SEND t/2 -- x", b"PRODUCE t/2 x"]
@@ -63,10 +62,10 @@ def test_each_line_of_standard_input_is_a_message(
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_text_from_windows_is_stored_as_its_editor_shows_it(
+def test_windows_text_is_normalized(
     broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str], encoding: str
 ) -> None:
-    """Neither the line ends of Windows nor a byte-order mark are part of a message, and UTF-16 becomes UTF-8."""
+    """CRLF and a byte-order mark are removed, and UTF-16 is converted to UTF-8."""
     feed("one\r\ntwo\r\n\r\nGarcía".encode(encoding))
     assert logmq("produce", "t") == 0
     assert broker.topics == {b"t": [b"one", b"two", b"", "García".encode()]}
@@ -80,10 +79,10 @@ def test_bytes_stay_bytes_on_request(broker: ScriptedBroker, feed: Feed) -> None
     assert broker.topics == {b"t": [b"\xef\xbb\xbfone\r", b"\xff"]}
 
 
-def test_a_text_in_a_code_page_needs_its_name(
+def test_code_page_is_converted_only_if_named(
     broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing in the file says which it is: without the name the bytes are stored, and a warning names the line."""
+    """It cannot be detected, so without --encoding the bytes are stored and a warning names the line."""
     feed(b"one\nM\xfcller\r\n")
     assert logmq("produce", "t") == 0
     assert capsys.readouterr().err.startswith("line 2 is not UTF-8 and is stored as it is; if it is text, name its ")
@@ -94,7 +93,7 @@ def test_a_text_in_a_code_page_needs_its_name(
 
 
 def test_unmarked_utf_16_is_refused(broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]) -> None:
-    """It would be stored as garbage; the message says what it is and how to go on."""
+    """It would be stored as garbage. The error names the encoding and says what to do."""
     feed("one\ntwo\n".encode("utf-16-le"))
     assert logmq("produce", "t") == 1
     assert broker.topics == {}
@@ -124,7 +123,7 @@ def test_many_lines_go_through_in_order(broker: ScriptedBroker, feed: Feed, caps
 
 
 def test_no_input_stores_nothing(broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]) -> None:
-    """An empty standard input is no message at all."""
+    """Empty standard input is not a message."""
     feed(b"")
     assert logmq("produce", "t") == 0
     assert capsys.readouterr().err == "0 messages stored in t/0\n"
@@ -132,7 +131,7 @@ def test_no_input_stores_nothing(broker: ScriptedBroker, feed: Feed, capsys: pyt
 
 
 def test_a_refused_line_is_named(broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]) -> None:
-    """Exit code 1, the number of the line, and what became of the others."""
+    """The command exits with 1, and prints the line number and which other lines were stored."""
     broker.answers[b"PRODUCE t bad"] = b"ERR MESSAGE_TOO_LARGE it is\n"
     feed(b"good\nbad\nalso good\nbad\n")
     assert logmq("produce", "t") == 1
@@ -143,10 +142,10 @@ def test_a_refused_line_is_named(broker: ScriptedBroker, feed: Feed, capsys: pyt
     ]
 
 
-def test_without_lines_before_the_refused_one_none_is_stored(
+def test_refused_first_line_reports_nothing_stored(
     broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It does not speak of other lines up to the first."""
+    """The error does not mention earlier lines."""
     broker.answers[b"PRODUCE t bad"] = b"ERR MESSAGE_TOO_LARGE it is\n"
     feed(b"bad\n")
     assert logmq("produce", "t") == 1

@@ -62,7 +62,7 @@ def worker_process(name: str, script: str, *options: str, **streams: int) -> Ite
 # -- logmq work --------------------------------------------------------------------------------------------------------
 
 
-def test_the_exit_code_decides(log: Broker, name: str, capfd: Any) -> None:
+def test_exit_code_decides_the_outcome_of_a_job(log: Broker, name: str, capfd: Any) -> None:
     _, queue = filled(log, name, b"exit 0", b"echo bad >&2; exit 65", b"exit 3", b"kill -9 $$", backoff=3600)
     assert work(name, 'eval "$(cat)"') == 0
     assert [one.error for one in queue.list_jobs("dead")] == ["exit code 65: bad"]
@@ -71,7 +71,7 @@ def test_the_exit_code_decides(log: Broker, name: str, capfd: Any) -> None:
     assert "bad\nlogmq: job 0-1 rejected (exit code 65)\n" in capfd.readouterr().err
 
 
-def test_the_command_gets_the_value_and_the_facts_as_they_are(log: Broker, name: str, capfd: Any) -> None:
+def test_command_gets_the_value_and_job_details_unchanged(log: Broker, name: str, capfd: Any) -> None:
     value = bytes(range(256)) * 2000
     log.topic(name).send(value, key="$(touch x) ü", headers={"h": "v\0"})
     log.topic(name).send(None, key=b"a\0b")
@@ -203,7 +203,7 @@ def test_a_command_is_stopped_when_its_lock_is_lost(log: Broker, name: str) -> N
     assert [one.attempts for one in queue.list_jobs("delayed")] == [1]
 
 
-def test_what_ignores_sigterm_is_killed_after_five_seconds() -> None:
+def test_command_that_ignores_sigterm_is_killed_after_five_seconds() -> None:
     script = "trap '' TERM; echo; exec sleep 600"
     with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE, start_new_session=True) as process:
         process.stdout.readline()

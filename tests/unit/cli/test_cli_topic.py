@@ -1,4 +1,4 @@
-"""`logmq topic`: what goes to the broker, what is printed for people and for programs."""
+"""`logmq topic`: the requests that it sends, and its output as a table and as JSON."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 
 
-def test_the_list_is_a_table_for_people(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """One line a topic, under headings, numbers to the right."""
+def test_list_prints_a_table(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Each topic is one line, and numbers are aligned to the right."""
     broker.topics = {b"orders": [], b"a-much-longer-name": []}
     assert logmq("topic", "list") == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -21,7 +21,7 @@ def test_the_list_is_a_table_for_people(broker: ScriptedBroker, capsys: pytest.C
     ]
 
 
-def test_the_list_is_json_for_programs(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_prints_json(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
     """`--format json` prints one array, also when it is empty."""
     assert logmq("topic", "list", "--format", "json") == 0
     assert json.loads(capsys.readouterr().out) == []
@@ -30,18 +30,16 @@ def test_the_list_is_json_for_programs(broker: ScriptedBroker, capsys: pytest.Ca
     assert json.loads(capsys.readouterr().out) == [{"name": "orders", "partitions": 1, "format": "plain"}]
 
 
-def test_no_topics_is_said_in_words(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """An empty list prints nothing to standard output, and on standard error how a topic comes about."""
+def test_empty_list_is_explained(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Standard output stays empty, and standard error says how topics are created."""
     assert logmq("topic", "list") == 0
     captured = capsys.readouterr()
     assert captured.out == ""
     assert "there are no topics yet" in captured.err
 
 
-def test_the_brokers_own_topics_are_listed_when_asked_for(
-    broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Only `--all` shows them; other names that begin with `__` are a user's."""
+def test_internal_topics_are_listed_only_with_all(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Other names that begin with `__` are ordinary topics."""
     broker.topics = {b"__consumer_offsets": [], b"__mine": []}
     assert logmq("topic", "list") == 0
     listed = capsys.readouterr().out
@@ -86,7 +84,7 @@ def test_describe_without_the_right_to_see_settings(broker: ScriptedBroker, caps
 
 
 def test_describe_shows_settings_and_partitions(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """For people: values in the units they would write, and where each partition begins and ends."""
+    """Values are shown with their units, and each partition with its first and last offsets."""
     broker.topics = {b"t": [b"abc"]}
     assert logmq("topic", "describe", "t") == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -101,8 +99,8 @@ def test_describe_shows_settings_and_partitions(broker: ScriptedBroker, capsys: 
     ]
 
 
-def test_describe_is_json_for_programs(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """For programs: plain numbers, null where there is no limit."""
+def test_describe_prints_json(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """Settings are plain numbers, and null if there is no limit."""
     broker.topics = {b"t": [b"abc"]}
     assert logmq("topic", "describe", "t", "--format", "json") == 0
     assert json.loads(capsys.readouterr().out) == {
@@ -138,8 +136,7 @@ def test_delete_asks_first(
     assert "Permanently delete topic t with all its messages?" in capsys.readouterr().err
 
 
-def test_a_program_must_say_yes(broker: ScriptedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a terminal nothing is deleted unless --yes is given."""
+def test_delete_needs_yes_without_a_terminal(broker: ScriptedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     assert logmq("topic", "delete", "t") == 2
     assert broker.lines == []

@@ -47,7 +47,7 @@ def store(broker: Broker, topic: str, count: int, value: str = "x", partition: i
 
 
 @pytest.mark.parametrize(("stored_as", "form"), [("plain", "raw"), ("batch", "raw"), ("batch", "json")])
-def test_it_ends_although_the_topic_grows(
+def test_consume_exits_although_the_topic_grows(
     stored_as: str, form: str, logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As in `logmq consume t | logmq produce t`: only what was there at the start is printed."""
@@ -87,7 +87,7 @@ def test_memory_is_freed_without_the_garbage_collector(
 
 
 @pytest.mark.parametrize("stored_as", ["plain", "batch"])
-def test_a_group_whose_messages_were_deleted_is_told_what_to_do(
+def test_error_for_deleted_messages_names_the_seek_command(
     stored_as: str, logmq_broker: Broker, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The command in the message works as it is printed."""

@@ -33,7 +33,7 @@ DECODED = b'{"total":12.5}\n\xc1\ntext\n'
 
 
 def test_the_broker_decodes(topic: str, capfdbinary: Output) -> None:
-    """On request, as the topic's settings say. What cannot be decoded is printed as it is stored, with the reason."""
+    """It uses the topic's encodings. A value that cannot be decoded is printed as stored, with the reason."""
     capfdbinary.readouterr()
     assert logmq("consume", topic) == 0
     assert capfdbinary.readouterr() == (STORED, b"")
@@ -43,8 +43,10 @@ def test_the_broker_decodes(topic: str, capfdbinary: Output) -> None:
     assert printed.err.startswith(b"offset 1 is printed as it is stored: it is not MessagePack")
 
 
-def test_on_a_terminal(topic: str, monkeypatch: pytest.MonkeyPatch, capfdbinary: Output) -> None:
-    """People see decoded values without asking for them, unless they ask for the others."""
+def test_values_are_decoded_by_default_on_a_terminal(
+    topic: str, monkeypatch: pytest.MonkeyPatch, capfdbinary: Output
+) -> None:
+    """--no-decode turns that off."""
     capfdbinary.readouterr()
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert logmq("consume", topic, "--count", "1") == 0
@@ -53,18 +55,18 @@ def test_on_a_terminal(topic: str, monkeypatch: pytest.MonkeyPatch, capfdbinary:
     assert capfdbinary.readouterr().out.startswith(b"\\x81\\xa5total")
 
 
-def test_grep_searches_what_is_printed(topic: str, capfdbinary: Output) -> None:
-    """Such as a number, which MessagePack does not store as text."""
+def test_grep_matches_decoded_values(topic: str, capfdbinary: Output) -> None:
+    """For example, it finds a number, which MessagePack does not store as text."""
     capfdbinary.readouterr()
     assert logmq("consume", topic, "--grep", "12.5", "--decode", "--format", "%o %v\\n") == 0
     assert capfdbinary.readouterr().out == b'0 {"total":12.5}\n'
 
 
 @pytest.mark.parametrize("stored_as", ["plain", "batch"])
-def test_a_schema_file(
+def test_decodes_with_a_local_schema_file(
     stored_as: str, logmq_broker: Broker, logmq_topic: str, tmp_path: Path, capfdbinary: Output
 ) -> None:
-    """It is on this machine, and also decodes what the text protocol stores."""
+    """This also works for messages of the text protocol."""
     server = ("--server", logmq_broker.address)
     assert logmq("topic", "create", f"{logmq_topic}-a", "--stored-as", stored_as, *server) == 0
     logmq_broker.append(f"{logmq_topic}-a", b"\x0a")
@@ -75,8 +77,8 @@ def test_a_schema_file(
     assert capfdbinary.readouterr().out == b'{"id":5}\n'
 
 
-def test_a_registry(topic: str, logmq_broker: Broker, capfdbinary: Output) -> None:
-    """This machine asks it; if it cannot be reached, the message says so once."""
+def test_decodes_with_a_schema_registry(topic: str, logmq_broker: Broker, capfdbinary: Output) -> None:
+    """The command contacts it directly. If it cannot be reached, that is reported once."""
     for _ in range(2):
         logmq_broker.append(topic, b"\0\0\0\0\7\x0a")
     with socket.socket() as unused:
@@ -98,8 +100,8 @@ def test_a_registry(topic: str, logmq_broker: Broker, capfdbinary: Output) -> No
         (["--schema", "order.avsc", "--no-decode"], b"cannot be used with --no-decode"),
     ],
 )
-def test_wrong_options(args: list[str], reason: bytes, capfdbinary: Output) -> None:
-    """They are refused before the broker is asked."""
+def test_invalid_decoding_options_are_refused(args: list[str], reason: bytes, capfdbinary: Output) -> None:
+    """No request is sent."""
     assert logmq("consume", "t", "--server", "127.0.0.1:1", *args) == 2
     assert reason in b" ".join(capfdbinary.readouterr().err.split())
 

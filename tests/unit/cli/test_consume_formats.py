@@ -46,13 +46,13 @@ def rendered(form: str | None, *messages: Record | Message, separator: str | Non
         (r"100%%\t\\\x25é\n", ["100%\t\\%é".encode()] * 3),
     ],
 )
-def test_patterns(pattern: str, lines: list[bytes]) -> None:
-    """Tokens mean what they mean in kcat; the rest is printed as it is."""
+def test_format_patterns_match_kcat(pattern: str, lines: list[bytes]) -> None:
+    """Tokens mean the same as in kcat, and other text is printed unchanged."""
     assert rendered(pattern, *RECORDS) == b"".join([line + b"\n" for line in lines])
 
 
-def test_patterns_of_values() -> None:
-    """Messages of the text protocol are enough for them; they have no keys and times."""
+def test_format_patterns_work_on_plain_values() -> None:
+    """Messages of the text protocol have no keys or timestamps."""
     message = Message(7, b"one")
     assert rendered(r"%p %o %v;", message) == b"2 7 one;"
     assert rendered("%k %K %T %h;", message) == b" -1 -1 ;"
@@ -61,14 +61,14 @@ def test_patterns_of_values() -> None:
 
 
 @pytest.mark.parametrize("form", ["%q", "%", "xml", ""])
-def test_unknown_formats(form: str, capfdbinary: Output) -> None:
-    """The message lists what there is, before the broker is asked."""
+def test_unknown_format_is_refused(form: str, capfdbinary: Output) -> None:
+    """The error lists the formats, and no request is sent."""
     assert logmq("consume", "t", "--server", "127.0.0.1:1", "--format", form or "%") == 2
     assert b"use " in capfdbinary.readouterr().err
 
 
-def test_spreadsheets_see_text() -> None:
-    """Nothing is taken for a formula; numbers stay numbers, commas, quotes and lines stay in their cell."""
+def test_csv_is_safe_for_spreadsheets() -> None:
+    """No cell becomes a formula. Numbers stay numbers, and commas, quotes and newlines stay in their cell."""
     texts = ["=1+1", "+49 30", "-5", "-1e3", "@x", 'a,"b"\nc', "-"]
     records = [stored(n, 0, None, text) for n, text in enumerate(texts)]
     rows = list(csv.reader(io.StringIO(rendered("csv", *records).decode())))
@@ -127,8 +127,8 @@ def test_jsonl_has_keys_times_and_headers() -> None:
     assert (tombstone["_value"], binary["_key"]) == (None, "\\xfe")
 
 
-def test_text_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Control characters have no effect there, unless raw bytes are asked for; JSON stays JSON."""
+def test_control_characters_are_escaped_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The raw format is the exception, and JSON stays valid."""
     record = stored(0, 0, "\x9b", "a\x1b[2J\u202e\tb\nc")
     shown = b"a\\u001b[2J\\u202e\tb\nc\n"
     assert rendered("text", record) == shown
@@ -165,14 +165,14 @@ def values(logmq_broker: Broker, logmq_topic: str, monkeypatch: pytest.MonkeyPat
     ],
 )
 @pytest.mark.parametrize("form", ["raw", "%k%v\\n"])
-def test_grep(args: list[str], found: bytes, form: str, values: str, capfdbinary: Output) -> None:
-    """Lines, letters and counts are those that grep's users expect, in binary values too."""
+def test_grep_behaves_like_grep(args: list[str], found: bytes, form: str, values: str, capfdbinary: Output) -> None:
+    """This covers anchors, case and counts, also in binary values."""
     assert logmq("consume", values, "--format", form, "--grep", *args) == 0
     assert capfdbinary.readouterr().out == found
 
 
 def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capfdbinary: Output) -> None:
-    """With their keys, wherever they are, also if they are too large for one answer."""
+    """They keep their keys, in any partition, also if they are too large for one response."""
     records = [{"key": f"k{n}", "value": ("hit" if n % 7 == 0 else "no") + "x" * 10 * (n % 1000)} for n in range(3000)]
     for start in range(0, 3000, 1000):
         body = {"records": [{**record, "partition": 0} for record in records[start : start + 1000]]}
@@ -185,16 +185,16 @@ def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capfd
     assert capfdbinary.readouterr().out.decode() == "".join(f"{n} k{n} {size};" for n, size in sizes)
 
 
-def test_a_group_passes_over_what_does_not_match(values: str, capfdbinary: Output) -> None:
-    """Its progress is how far it has looked: no further than the last message printed, if there is a count."""
+def test_group_commits_past_messages_that_do_not_match(values: str, capfdbinary: Output) -> None:
+    """With --count, it commits only up to the last message printed."""
     assert logmq("consume", values, "--group", "g", "--grep", "ERROR", "-n", "1") == 0
     assert logmq("consume", values, "--group", "g", "--grep", "fine") == 0
     assert logmq("consume", values, "--group", "g") == 0
     assert capfdbinary.readouterr().out == b"two\nERROR 2\n"
 
 
-def test_no_expression(capfdbinary: Output) -> None:
-    """The message says where it goes wrong."""
+def test_invalid_regular_expression_is_refused(capfdbinary: Output) -> None:
+    """The error says where it is wrong."""
     assert logmq("consume", "t", "--grep", "a(") == 2
     assert b"at position 1" in capfdbinary.readouterr().err
     assert logmq("consume", "t", "-i") == 2

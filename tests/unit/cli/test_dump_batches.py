@@ -46,8 +46,8 @@ def test_records_are_shown(tmp_path: Path, capsys: Capture) -> None:
     assert found[2]["producer"] == "9 epoch 1 sequence 3"
 
 
-def test_markers_say_what_they_do(tmp_path: Path, capsys: Capture) -> None:
-    """They are no messages, but have offsets."""
+def test_transaction_markers_are_shown(tmp_path: Path, capsys: Capture) -> None:
+    """They are not messages, but they have offsets."""
     path = tmp_path / "t.log"
     markers = [encode_marker(9, 1, 5, commit=commit) for commit in (True, False)]
     path.write_bytes(b"".join([bytes(batches.place(one, (0,), number)) for number, one in enumerate(markers)]))
@@ -60,7 +60,7 @@ def test_markers_say_what_they_do(tmp_path: Path, capsys: Capture) -> None:
 
 
 def test_values_are_cut_in_tables_only(tmp_path: Path, capsys: Capture) -> None:
-    """A row of a table has room for their beginning; JSON is for programs, which need all of it."""
+    """A table shows only the start of a long value, and JSON has all of it."""
     long = "ä" * 20 + "\n" + "x" * 100
     plain, batch = tmp_path / "plain.log", tmp_path / "batch.log"
     plain.write_bytes(frames.encode([long.encode()])[0])

@@ -1,4 +1,4 @@
-"""Exit codes: which error leads to which, what is said, and that docs/reference/cli.md lists them."""
+"""Exit codes: which error leads to which code and message, and that docs/reference/cli.md lists them."""
 
 from __future__ import annotations
 
@@ -36,16 +36,15 @@ DOCS = Path(__file__).parents[3] / "docs" / "reference" / "cli.md"
         (PermissionError(13, "Permission denied"), ExitCode.REFUSED),
     ],
 )
-def test_each_foreseen_error_has_its_code_and_words(error: Exception, code: ExitCode) -> None:
-    """What can go wrong on purpose ends with a documented code and with the error's own words."""
+def test_expected_errors_have_an_exit_code_and_a_message(error: Exception, code: ExitCode) -> None:
+    """The code is a documented one, and the message is the error's own."""
     known = explain(error)
     assert known is not None
     assert known[0] is code
     assert known[1]
 
 
-def test_an_unforeseen_error_shows_its_trace() -> None:
-    """A bug is not dressed up: it passes through."""
+def test_unexpected_error_shows_its_traceback() -> None:
     assert explain(RuntimeError("a bug")) is None
     assert explain(KeyError("a bug")) is None
 
@@ -84,7 +83,7 @@ def test_no_broker_says_how_to_start_one(capsys: pytest.CaptureFixture[str], mon
     assert "if it listens elsewhere, name its port or address: --server 9000" in captured.err
 
 
-def test_a_refusal_is_told_in_the_brokers_words(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+def test_refusal_is_printed_with_the_brokers_reason(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
     """Exit code 1, the reason and the code on standard error, nothing on standard output."""
     assert logmq("topic", "describe", "nope") == 1
     captured = capsys.readouterr()
@@ -112,14 +111,14 @@ def test_a_refusal_is_told_in_the_brokers_words(broker: ScriptedBroker, capsys: 
         ["topic", "explode"],
     ],
 )
-def test_a_wrong_command_line_is_code_2(args: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing is sent for a command line that cannot be meant: there is not even a broker here."""
+def test_usage_error_exits_with_2(args: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """No request is sent; this test has no broker."""
     monkeypatch.setenv("LOGMQ_SERVER", "127.0.0.1:1")
     assert logmq(*args) == 2
 
 
-def test_a_reader_that_leaves_ends_the_command_silently(broker: ScriptedBroker) -> None:
-    """`logmq consume t | head -1` prints one line and no word of complaint."""
+def test_closed_pipe_ends_the_command_silently(broker: ScriptedBroker) -> None:
+    """`logmq consume t | head -1` prints one line and no error."""
     broker.topics[b"t"] = [b"x" * 100] * 10_000
     shown = subprocess.run(
         ["bash", "-c", f"{sys.executable} -m logmq consume t | head -n 1; exit ${{PIPESTATUS[0]}}"],
@@ -132,7 +131,7 @@ def test_a_reader_that_leaves_ends_the_command_silently(broker: ScriptedBroker) 
 
 
 def test_ctrl_c_is_code_130_without_a_trace(broker: ScriptedBroker) -> None:
-    """A follower that is interrupted has printed what came, and ends as shells expect."""
+    """An interrupted follower has printed what it received, and exits as shells expect."""
     broker.topics[b"t"] = [b"first"]
     broker.ends[b"t"] = 9
     with subprocess.Popen(

@@ -13,8 +13,7 @@ import pytest
 from logmq.cli.interrupts import run
 
 
-def test_the_result_comes_back_and_signals_are_as_before() -> None:
-    """Nothing of it is left when the work is done."""
+def test_run_returns_the_result_and_restores_signal_handling() -> None:
     before = signal.getsignal(signal.SIGINT)
 
     async def work() -> int:
@@ -43,7 +42,7 @@ def test_ctrl_c_cancels_the_work() -> None:
 
 
 def test_a_signal_wakes_the_loop_itself() -> None:
-    """It does so without a system call of its being interrupted: here the signal comes to another thread."""
+    """This works even if no system call is interrupted: here the signal is delivered to another thread."""
 
     async def work() -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])  # not to this thread, so that no call ends by it

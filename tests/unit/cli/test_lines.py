@@ -24,7 +24,7 @@ from logmq.cli.input_file import LineCutter, TextLines
     ],
 )
 def test_a_line_ends_at_a_newline_and_nowhere_else(data: bytes, lines: list[bytes]) -> None:
-    """Lines keep every byte but the newline; a last line without one counts, an empty rest does not."""
+    """A line keeps every byte except the newline. A last line without a newline counts, unless it is empty."""
     cutter = LineCutter()
     assert cutter.feed(data) + cutter.finish() == lines
 
@@ -41,8 +41,8 @@ def test_where_chunks_end_does_not_matter(data: bytes, cuts: list[int]) -> None:
     assert lines + cutter.finish() == expected
 
 
-def test_lines_are_there_as_soon_as_they_are_complete() -> None:
-    """A typed line is not held back by the one being typed."""
+def test_complete_lines_are_yielded_at_once() -> None:
+    """They do not wait for the next line, which may still be incomplete."""
     cutter = LineCutter()
     assert cutter.feed(b"one\ntw") == [b"one"]
     assert cutter.feed(b"o\n") == [b"two"]

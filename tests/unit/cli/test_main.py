@@ -1,4 +1,4 @@
-"""The command table: every command is there, is loaded only when it runs, and a wrong one is answered well."""
+"""The table of commands: each one exists and is loaded only when it runs, and an unknown one gets a helpful error."""
 
 from __future__ import annotations
 
@@ -60,10 +60,8 @@ def test_a_misspelt_command_gets_a_suggestion(capsys: pytest.CaptureFixture[str]
     assert "Did you mean 'consume'?" in capsys.readouterr().err
 
 
-def test_the_help_of_serve_has_every_setting_whole(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """On a terminal of 80 columns, too, each setting's flag, default and variable are there, and nothing of Python."""
+def test_help_of_serve_shows_every_setting(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each has its flag, default and variable, also in 80 columns, and no Python names appear."""
     monkeypatch.setenv("COLUMNS", "80")
     assert logmq("serve", "--help") == 0
     shown = " ".join(capsys.readouterr().out.split())
@@ -98,7 +96,7 @@ def test_nothing_heavy_is_loaded_before_a_command_is_chosen() -> None:
 
 
 def test_serve_loads_nothing_for_terminals() -> None:
-    """Neither click, which parses the other commands, nor what shows tables and progress, nor the client."""
+    """It loads neither click, nor Rich, nor the client."""
     loaded = modules_loaded_by(
         "from logmq.cli.main import main\n"
         "from logmq.server.server import Server\n"
@@ -113,7 +111,7 @@ def test_serve_loads_nothing_for_terminals() -> None:
 
 @pytest.mark.parametrize("name", ["topic", "group", "user", "acl", "produce", "consume"])
 def test_requests_load_only_the_client(name: str) -> None:
-    """A command that asks a broker loads neither its settings and storage nor what shows tables and progress."""
+    """A command that sends requests loads neither the broker's settings and storage nor Rich."""
     loaded = modules_loaded_by(f"from logmq.cli.app import load_command\nload_command({name!r})")
     assert not loaded & {"rich", "sqlite3", "logmq.config", "logmq.storage", "logmq.server"}
 

@@ -41,7 +41,7 @@ def test_a_line_becomes_a_record(recipe: Recipe, line: bytes, record: dict[str, 
 
 
 def test_records_without_a_key_are_spread_evenly() -> None:
-    """Those with one stay together."""
+    """Records with the same key share a partition."""
     recipe = Recipe(spreads=True, key_separator=b":")
     records = made(recipe, b":a", b"k:b", b":c", b":d", b":e", partition_count=3)
     assert [record.get("partition") for record in records] == [0, None, 1, 2, 0]
@@ -55,7 +55,6 @@ def test_records_without_a_key_are_spread_evenly() -> None:
         (Recipe(form=JSON), b"hello", "this is not JSON"),
     ],
 )
-def test_a_line_that_is_no_record_says_why(recipe: Recipe, line: bytes, words: str) -> None:
-    """Nothing is guessed."""
+def test_invalid_line_is_refused_with_a_reason(recipe: Recipe, line: bytes, words: str) -> None:
     with pytest.raises(UnusableLine, match=words):
         made(recipe, line)

@@ -130,8 +130,10 @@ def test_a_cell_at_the_end_decides_the_type_of_the_first(shell: Shell, monkeypat
         (b"a;b\r\nM\xfc;\x80\r\n", "line 2 is not UTF-8", ["--encoding", "cp1252"], '{"a":"Mü","b":"€"}'),
     ],
 )
-def test_nothing_is_guessed(shell: Shell, content: str | bytes, words: str, args: list[str], value: str) -> None:
-    """The refusal names the cause, and the option that settles it."""
+def test_ambiguous_tables_are_refused(
+    shell: Shell, content: str | bytes, words: str, args: list[str], value: str
+) -> None:
+    """The error names the cause, and the option that resolves it."""
     assert words in shell.load("a.csv", content, code=1)
     shell.load("a.csv", content, *args)
     assert shell.stored() == [value]
@@ -178,8 +180,10 @@ def test_a_file_that_cannot_be_read_is_refused(shell: Shell, name: str, content:
         ('a\tb\n1\t"two\nlines"\n', [{"a": 1, "b": "two\nlines"}], ""),
     ],
 )
-def test_cells_and_rows_are_read_as_a_person_sees_them(shell: Shell, content: str, values: list, note: str) -> None:
-    """Where that takes a decision, the user is told."""
+def test_cells_and_rows_are_read_as_a_spreadsheet_shows_them(
+    shell: Shell, content: str, values: list, note: str
+) -> None:
+    """If the command has to make a choice, it prints a note."""
     assert note in shell.load("a.csv", content)
     assert list(map(json.loads, shell.stored())) == values
 

@@ -1,4 +1,4 @@
-"""Completion in shells: what is installed, and what the scripts are answered, those of earlier versions too."""
+"""Tab completion: what is installed, and the answers to the scripts of this version and of earlier ones."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_bash_completes(tmp_path: Path) -> None:
-    """A new terminal asks the command for what can follow."""
+    """A new shell gets its completions from the command."""
     variables = {"HOME": str(tmp_path), "PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
     ask = "source ~/.bashrc; COMP_WORDS=(logmq topic l); COMP_CWORD=2; _logmq_completion logmq; echo ${COMPREPLY[@]}"
     for script in ("logmq --install-completion; true", ask):
@@ -39,7 +39,7 @@ def test_bash_completes(tmp_path: Path) -> None:
 def test_installing_twice_changes_nothing(
     shell: str, script: str, profile: str | None, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The script is where the shell finds it, and what the user has written stays."""
+    """The script is installed where the shell finds it, and the user's own lines are kept."""
     monkeypatch.setenv("SHELL", f"/usr/bin/{shell}")
     if profile is not None:
         (home / profile).write_text("alias l=ls\n")
@@ -56,10 +56,9 @@ def test_installing_twice_changes_nothing(
     [("pwsh", 1, "logmq --show-completion >> $PROFILE"), ("tcsh", 1, "not tcsh"), ("", 1, "not this shell")],
 )
 @pytest.mark.usefixtures("home")
-def test_other_shells(
+def test_unsupported_shell_gets_advice(
     shell: str, code: int, words: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The message says what can be done."""
     monkeypatch.setenv("SHELL", shell)
     assert logmq("--install-completion") == code
     assert words in capsys.readouterr().err
@@ -94,10 +93,10 @@ LIST = "List the topics."
         ),
     ],
 )
-def test_scripts_of_earlier_versions(
+def test_scripts_of_earlier_versions_keep_working(
     variables: dict[str, str], answer: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """They are in users' home directories, and go on working."""
+    """Users still have them in their home directories."""
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert logmq() == 0
@@ -114,7 +113,7 @@ def test_fish_asks_first(line: str, code: int, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_completing_asks_for_no_password(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """A user without a known password is no mistake yet."""
+    """A user name without a password is not an error during completion."""
     monkeypatch.setenv("LOGMQ_USER", "alice")
     monkeypatch.setenv("_LOGMQ_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", "logmq topic list --f")

@@ -1,4 +1,4 @@
-"""What is shown where a person looks: tables and progress on a terminal, and none of it elsewhere."""
+"""Tables and progress bars, which are formatted only on a terminal."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def plain_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_table_has_separated_thousands_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """People get grouped digits, programs get digits."""
+    """Without a terminal, numbers are plain digits."""
     terminal, file = Terminal(), io.StringIO()
     for stream in (terminal, file):
         monkeypatch.setattr(sys, "stdout", stream)
@@ -36,8 +36,8 @@ def test_a_table_has_separated_thousands_on_a_terminal(monkeypatch: pytest.Monke
     assert file.getvalue() == "NAME     SIZE\na     1234567\n[b]         2\n"
 
 
-def test_offsets_are_shown_as_they_are_typed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is copied from a table into `--from` has no separators."""
+def test_offsets_have_no_thousands_separators(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Users copy them from a table into `--from`."""
     terminal = Terminal()
     monkeypatch.setattr(sys, "stdout", terminal)
     print_table(["OFFSET", "LAG"], [(1_234_567, 7_654_321)], exact=("OFFSET",))

@@ -1,4 +1,4 @@
-"""`logmq top`: rates between two looks, and what fits on a terminal."""
+"""`logmq top`: the rates between two samples, and how the screen fits a terminal."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def group(lag: int) -> GroupLine:
 
 
 def test_rates_are_differences_by_time() -> None:
-    """New topics have none yet, messages of plain ones are not counted, a broker that starts anew has no traffic."""
+    """They are 0 for new topics and after a restart of the broker. Messages of plain topics are not counted."""
     before = Sample(10.0, counters(100), {"t": topic("t", 100, 100)}, {"g": group(50)})
     topics = {"t": topic("t", 300, 10), "new": topic("new", 500, 5), "plain": topic("plain", 90, None)}
     now = Sample(12.0, counters(300), topics, {"g": group(20)})
@@ -92,8 +92,8 @@ MANY = SampleRates(
 
 
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (200, 60), (80, 12)])
-def test_the_picture_fits(width: int, height: int) -> None:
-    """The first topics, the groups furthest behind, and the keys; names have no effect on the terminal."""
+def test_screen_fits_the_terminal(width: int, height: int) -> None:
+    """It shows the first topics, the groups with the most lag, and the keys. Names are escaped."""
     written = io.StringIO()
     console = Console(file=written, width=width, height=height, color_system=None, force_terminal=True)
     console.print(picture("LogMQ at 127.0.0.1:8080", MANY, "r", height))
@@ -105,8 +105,8 @@ def test_the_picture_fits(width: int, height: int) -> None:
     assert "topic-199" in text and "group-29\\u001b[2J" in text and "q quit" in lines[-1]
 
 
-def test_orders() -> None:
-    """Each key has its own; groups are by lag, or by name."""
+def test_each_key_selects_a_sort_order() -> None:
+    """Groups are sorted by lag, or by name."""
     firsts = {order: str(topic_rows(MANY, order)[0][0])[:9] for order in "rmsn"}
     assert firsts == {"r": "topic-199", "m": "topic-000", "s": "topic-199", "n": "topic-000"}
     assert [group_rows(MANY, order)[0][3] for order in "rn"] == [290, 0]
@@ -137,15 +137,15 @@ def test_without_a_terminal_it_prints_once(
     assert [logmq_topic, "0", "0", "1"] in [line[:4] for line in lines]
 
 
-def test_a_port_for_text_alone(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """The message says what is missing."""
+def test_text_only_port_is_explained(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
+    """The error says that HTTP is needed."""
     assert logmq("top", "--server", broker.address) == 1
     assert capsys.readouterr().err.startswith("logmq: this port does not serve HTTP")
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo terminals")
-def test_keys(logmq_broker: Broker, tmp_path: Path) -> None:
-    """They work without Enter, and the terminal is as before when q ends it."""
+def test_keys_work_without_enter(logmq_broker: Broker, tmp_path: Path) -> None:
+    """The terminal is restored when q ends the command."""
     import pty  # noqa: PLC0415 - Windows has none
     import termios  # noqa: PLC0415
 

@@ -54,8 +54,8 @@ def test_anything_else_is_refused_with_an_example(text: str) -> None:
         ("https://a:8080/", "a", ClientTls()),
     ],
 )
-def test_logmqs_is_tls(text: str, host: str, tls: ClientTls | None) -> None:
-    """How the broker is checked, and which certificate it is shown, may stand behind."""
+def test_logmqs_scheme_selects_tls(text: str, host: str, tls: ClientTls | None) -> None:
+    """Options after the address say how to verify the broker, and which client certificate to present."""
     assert parse_address(text) == Address(host, 8080, tls)
 
 
@@ -79,13 +79,12 @@ def test_options_that_do_not_exist_are_refused(text: str) -> None:
         ("http://localhost", "name the port"),
     ],
 )
-def test_what_could_mean_two_things_is_refused(text: str, words: str) -> None:
-    """Before anything is sent, with the way to write either."""
+def test_ambiguous_address_is_refused(text: str, words: str) -> None:
+    """The error shows how to write either meaning."""
     with pytest.raises(ValueError, match=words):
         parse_address(text)
 
 
 @pytest.mark.parametrize("text", ["example.com:9000", "[::1]:9000", "logmqs://[::1]:9000"])
-def test_an_address_prints_as_it_is_read(text: str) -> None:
-    """Messages show an address that can be used again."""
+def test_printed_address_can_be_parsed_again(text: str) -> None:
     assert str(parse_address(text)) == text

@@ -64,10 +64,10 @@ def test_an_iterator_left_open_is_closed_with_the_client(broker: ScriptedBroker)
     del following
 
 
-def test_a_call_that_ctrl_c_left_behind_ends_with_the_client(
+def test_interrupted_call_is_dropped_when_the_client_closes(
     broker: ScriptedBroker, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A call whose caller was interrupted before it began is dropped in silence when the client closes."""
+    """If Ctrl-C came before the call began, closing the client discards it without a warning."""
     c = Client(broker.address)
     c._runner.get_loop().create_task(c._connection.produce("t", b"x"))
     c.close()
@@ -75,14 +75,12 @@ def test_a_call_that_ctrl_c_left_behind_ends_with_the_client(
     assert caplog.records == []
 
 
-def test_no_broker_is_an_error_of_the_constructor() -> None:
-    """A client is connected when it is constructed, or there is none."""
+def test_constructor_fails_without_a_broker() -> None:
     with pytest.raises(CannotConnect):
         Client(refusing_address())
 
 
-def test_both_faces_have_the_same_methods() -> None:
-    """What one of them can do the other can do too."""
+def test_blocking_and_asyncio_clients_have_the_same_methods() -> None:
 
     def public(face: type) -> set[str]:
         return {name for name in vars(face) if not name.startswith("_")}

@@ -1,4 +1,4 @@
-"""The asyncio client against a broker of a few lines on a real socket."""
+"""The asyncio client, tested against a small scripted broker on a real socket."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def test_many_messages_are_pipelined_in_order() -> None:
         assert await c.produce_many("t", []) == []
 
 
-async def test_what_is_under_way_is_bounded() -> None:
+async def test_messages_in_flight_are_bounded() -> None:
     """`produce_many` stops taking payloads while the broker does not answer."""
     taken = 0
 
@@ -112,7 +112,7 @@ async def test_nothing_is_sent_after_a_refusal_is_seen() -> None:
         assert len(broker.lines) <= BATCH_COUNT_MAX * (BATCHES_IN_FLIGHT_MAX + 1)
 
 
-async def test_the_broker_refuses_and_the_connection_goes_on() -> None:
+async def test_connection_stays_usable_after_a_refusal() -> None:
     """`ERR` raises ServerError with code and reason; the next request works."""
     async with running() as broker, connect(broker.address) as c:
         with pytest.raises(ServerError, match=r"there is no topic 'nope' \(UNKNOWN_TOPIC\)") as caught:
@@ -161,8 +161,8 @@ async def test_topics_are_created_described_altered_and_dropped() -> None:
         ]
 
 
-async def test_a_group_keeps_how_far_it_has_read() -> None:
-    """None until something was committed, then that offset."""
+async def test_committed_offset_is_read_back() -> None:
+    """It is None until something has been committed."""
     async with running() as broker, connect(broker.address) as c:
         assert await c.committed("g", "t") is None
         await c.commit("g", "t", 17)
@@ -197,7 +197,7 @@ async def test_messages_reads_as_many_as_asked_for(monkeypatch: pytest.MonkeyPat
         assert [m async for m in c.messages("t", 0, 0)] == []
 
 
-async def test_following_yields_what_is_there_and_what_comes() -> None:
+async def test_follow_yields_stored_and_new_messages() -> None:
     """`follow` streams on a connection of its own, so that its reader can use the first one meanwhile."""
     async with running(topics={b"t": [b"a"]}) as broker, connect(broker.address) as c:
         seen = []
@@ -212,7 +212,7 @@ async def test_following_yields_what_is_there_and_what_comes() -> None:
         assert broker.connections == 2
 
 
-async def test_a_slow_reader_stops_the_stream() -> None:
+async def test_slow_reader_applies_backpressure() -> None:
     """While its reader is busy a stream reads no more than a few chunks, however much the broker sends."""
     sent = 0
     message = b"MESSAGE 0 1000 " + b"x" * 1000 + b"\n"
@@ -244,7 +244,7 @@ async def test_a_slow_reader_stops_the_stream() -> None:
 
 
 async def test_a_refused_stream_raises() -> None:
-    """A stream of a topic that does not exist raises the broker's error, and what came before it is not lost."""
+    """A stream of an unknown topic raises the broker's error, after the messages that came before it."""
     answers = {b"CONSUME rot earliest 1000000": b"MESSAGE 0 1 a\nERR DAMAGED from 5 to 9\n"}
     async with running(answers=answers) as broker, connect(broker.address) as c:
         with pytest.raises(ServerError, match="UNKNOWN_TOPIC"):
@@ -302,7 +302,7 @@ async def test_an_impossible_stream_fails_before_it_connects() -> None:
 # -- failures --------------------------------------------------------------------------------------------------
 
 
-async def test_nobody_listening_is_said_in_the_systems_words() -> None:
+async def test_connection_refused_has_the_system_error() -> None:
     """CannotConnect names the address and the reason."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -316,8 +316,8 @@ async def test_a_bad_address_is_refused_before_connecting() -> None:
         connect("a:b")
 
 
-async def test_a_connection_that_takes_too_long_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """CannotConnect after `timeout_s`."""
+async def test_connecting_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It raises CannotConnect after `timeout_s`."""
 
     async def forever(*_: object, **__: object) -> None:
         await asyncio.Event().wait()
@@ -341,8 +341,8 @@ async def test_a_lost_connection_leaves_the_outcome_unknown() -> None:
             await c.produce_many("t", [b"a", b"b"])
 
 
-async def test_the_brokers_last_words_are_kept() -> None:
-    """What the broker says unasked before it closes a connection is the reason that later requests see."""
+async def test_error_sent_before_closing_is_kept() -> None:
+    """Later requests fail with the reason that the broker gave before it closed the connection."""
     answers = {b"PING": b"PONG\nERR IDLE_TIMEOUT nothing came for 10 minutes\n"}
     async with running(answers=answers) as broker, connect(broker.address) as c:
         await c.ping()
@@ -352,8 +352,8 @@ async def test_the_brokers_last_words_are_kept() -> None:
 
 
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 200 OK\r\n\r\n", b"EOF\n", b"PONG\nPONG\n"])
-async def test_an_answer_that_does_not_fit_is_a_violation(answer: bytes) -> None:
-    """Something else than a broker, an answer to another request or one too many is ProtocolViolation."""
+async def test_unexpected_reply_is_a_protocol_violation(answer: bytes) -> None:
+    """This covers another server's reply, a reply to another request, and an extra reply."""
     async with running(answers={b"PING": answer}) as broker, connect(broker.address) as c:
         with pytest.raises(ProtocolViolation):
             await c.ping()

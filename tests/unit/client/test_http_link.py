@@ -1,4 +1,4 @@
-"""Requests over HTTP: what becomes of answers, errors and connections that the broker has closed."""
+"""`HttpLink`: responses, errors, and connections that the broker has closed."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def answering(*answers: bytes) -> AsyncIterator[HttpLink]:
 
 
 async def test_a_connection_that_was_closed_is_opened_again() -> None:
-    """The broker closes silent ones, and a request on such a one would be lost."""
+    """The broker closes idle connections, and a request sent on one would be lost."""
     async with answering(answer("200 OK", "one"), answer("200 OK", "two")) as link:
         assert await link.ask("GET", "/") == b"one"
         assert link._streams is not None
@@ -48,7 +48,7 @@ async def test_a_connection_that_was_closed_is_opened_again() -> None:
 
 
 async def test_a_refusal_names_the_input_at_fault() -> None:
-    """A problem document is taken apart; a port without HTTP explains itself in text."""
+    """A problem document is parsed into the error. A port without HTTP sends plain text instead."""
     problem = '{"status": 400, "code": "INVALID_INPUT", "detail": "no", "field": "records[3].key"}'
     async with answering(answer("400 Bad", problem), answer("501 Not Implemented", "this port is for text")) as link:
         with pytest.raises(RequestRefused, match=r"no \(INVALID_INPUT\)") as caught:
@@ -59,8 +59,8 @@ async def test_a_refusal_names_the_input_at_fault() -> None:
             await link.ask("GET", "/")
 
 
-async def test_half_an_answer_is_a_lost_connection() -> None:
-    """Whether the request was carried out is unknown; what is no HTTP comes from somebody else."""
+async def test_truncated_response_is_a_lost_connection() -> None:
+    """The outcome of the request is unknown. A response that is not a broker's is a protocol violation."""
     page = answer("404 Not Found", "<html>")
     async with answering(answer("200 OK", "one")[:-1], b"PONG\r\n", page) as link:
         with pytest.raises(ConnectionLost, match="the broker closed it"):
@@ -71,7 +71,7 @@ async def test_half_an_answer_is_a_lost_connection() -> None:
 
 
 async def test_events_are_passed_on_as_they_arrive() -> None:
-    """Names and data; a refusal, and an answer that breaks off, are the same errors as for other requests."""
+    """Each has a name and data. A refusal or a truncated response raises the same error as for other requests."""
     events = b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nevent: a\ndata: 1\n\nevent: b\ndata: 2\n\nevent"
     async with answering(events, answer("409 Conflict", '{"code": "TAKEN", "detail": "It is taken"}')) as link:
         seen = []

@@ -1,4 +1,4 @@
-"""The reply parser: every kind of answer, any cut of the stream, and what is no answer of a broker."""
+"""The reply parser: every kind of reply, any split of the stream, and invalid replies."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def test_random_bytes_are_replies_or_a_violation(data: bytes) -> None:
         b"x" * (LINE_SIZE_MAX + 1),
     ],
 )
-def test_what_no_broker_says_is_a_violation(data: bytes) -> None:
+def test_invalid_reply_is_a_protocol_violation(data: bytes) -> None:
     """Another protocol on the port, a wrong length or an endless line is found at once, and buffers stay bounded."""
     with pytest.raises(ProtocolViolation):
         ReplyParser().feed(data)

@@ -60,15 +60,15 @@ def test_a_request_is_one_line_of_the_grammar(request_bytes: bytes, line: bytes)
         (lambda: requests.committed("g" * 250, "t", 0), InvalidGroupName),
     ],
 )
-def test_what_would_break_out_of_its_line_is_refused(make: Callable[[], bytes], error: type[Exception]) -> None:
-    """Names and values with spaces or newlines never reach the wire."""
+def test_spaces_and_newlines_in_arguments_are_refused(make: Callable[[], bytes], error: type[Exception]) -> None:
+    """They could otherwise inject another command."""
     with pytest.raises(error):
         make()
 
 
 @given(st.lists(st.binary(max_size=20), max_size=50), st.integers(1, 40), st.integers(1, 10))
 def test_batches_keep_every_payload_in_order(payloads: list[bytes], size_max: int, count_max: int) -> None:
-    """Batches put together are the payloads; none is empty, none but by its last payload above its size."""
+    """No batch is empty, and only a batch's last payload may take it over the size limit."""
     batches = list(requests.batches(payloads, size_max, count_max))
     assert [payload for batch in batches for payload in batch] == payloads
     for batch in batches:

@@ -1,4 +1,4 @@
-"""What all calls have in common: paths, methods, types, parameters they do not know."""
+"""What all calls have in common: paths, methods, media types and unknown parameters."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 
 
-async def test_a_slash_at_the_end_changes_nothing(http: HttpStage) -> None:
-    """Neither for reading nor for writing."""
+async def test_trailing_slash_is_ignored(http: HttpStage) -> None:
+    """This applies to reading and to writing."""
     assert (await http.client.post("/topics/", json={"name": "orders"})).status_code == 201
     assert (await http.client.get("/topics/orders/")).json() == (await http.client.get("/topics/orders")).json()
     assert (await http.client.get("/topics/orders//")).status_code == 404
 
 
 async def test_a_name_may_have_a_slash_in_it(http: HttpStage) -> None:
-    """Encoded, as in groups of Kafka; it never makes another path of it."""
+    """Kafka's group names may contain one. It is percent-encoded, and never selects another route."""
     await http.client.post("/topics", json={"name": "orders"})
     body = {"offsets": [{"topic": "orders", "partition": 0, "offset": 0}]}
     for name, path in (
@@ -36,21 +36,21 @@ async def test_a_name_may_have_a_slash_in_it(http: HttpStage) -> None:
         "/%74opics", "/topics%2Forders", "/topics;x", "/.%2e/etc/passwd", "/topics/..%5C..%5Cetc", "/TOPICS",
     ],
 )  # fmt: skip
-async def test_no_trick_with_a_path_leads_anywhere_else(http: HttpStage, path: str) -> None:
-    """It is a path that is not there, or a name that no topic can have."""
+async def test_path_tricks_reach_no_other_resource(http: HttpStage, path: str) -> None:
+    """The result is an unknown path or an invalid topic name."""
     await http.client.post("/topics", json={"name": "orders"})
     answer = await http.client.get(path)
     assert (answer.status_code, answer.json()["code"]) in {(404, "NOT_FOUND"), (400, "INVALID_TOPIC")}
 
 
-async def test_a_path_that_is_no_utf8_is_refused(http: HttpStage) -> None:
-    """Rather than taken for a name that somebody else may have."""
+async def test_non_utf8_path_is_refused(http: HttpStage) -> None:
+    """It could otherwise be mistaken for another name."""
     answer = await http.client.get("/groups/%ff%fe")
     assert (answer.status_code, answer.json()["code"]) == (400, "INVALID_INPUT")
 
 
-async def test_a_method_that_is_not_taken_is_told_which_are(http: HttpStage) -> None:
-    """By the header Allow; OPTIONS asks for it, HEAD goes where GET goes."""
+async def test_unsupported_method_gets_the_allow_header(http: HttpStage) -> None:
+    """OPTIONS returns it too, and HEAD is allowed wherever GET is."""
     for method in ("PUT", "TRACE"):
         answer = await http.client.request(method, "/topics")
         assert (answer.status_code, answer.json()["code"]) == (405, "METHOD_NOT_ALLOWED")
@@ -63,8 +63,8 @@ async def test_a_method_that_is_not_taken_is_told_which_are(http: HttpStage) -> 
 
 
 @pytest.mark.parametrize("query", ["partitions=1", "limit=1&limit=2", "%ff=1", "search=%ff"])
-async def test_parameters_that_a_call_does_not_know_are_refused(http: HttpStage, query: str) -> None:
-    """A misspelt one does not pass for none, nor one that appears twice, nor one that is no text."""
+async def test_unknown_parameters_are_refused(http: HttpStage, query: str) -> None:
+    """So are repeated parameters, and those that are not UTF-8."""
     await http.client.post("/topics", json={"name": "orders"})
     for path in ("/topics", "/topics/orders", "/groups", "/broker"):
         answer = await http.client.get(f"{path}?{query}")
@@ -78,8 +78,8 @@ async def test_parameters_that_a_call_does_not_know_are_refused(http: HttpStage,
         ("application/xml", 406), ("text/html", 406), ("application/json;q=0", 406), (";;,,;q=x", 406),
     ],
 )  # fmt: skip
-async def test_an_answer_is_of_a_type_that_the_client_takes(http: HttpStage, accept: str, status: int) -> None:
-    """Or it is a problem that names the types there are. Probes are answered whatever is asked for."""
+async def test_response_type_follows_the_accept_header(http: HttpStage, accept: str, status: int) -> None:
+    """If none fits, the problem lists the available types. Health checks ignore the header."""
     answer = await http.client.get("/topics", headers={"accept": accept})
     assert answer.status_code == status
     assert (await http.client.get("/healthz", headers={"accept": accept})).status_code == 200
@@ -97,8 +97,8 @@ async def test_an_answer_is_of_a_type_that_the_client_takes(http: HttpStage, acc
         ({"content-encoding": "gzip"}, 415),
     ],
 )
-async def test_a_body_is_of_a_type_that_the_call_takes(http: HttpStage, headers: dict[str, str], status: int) -> None:
-    """What a form of another site's page can send is not."""
+async def test_unsupported_body_type_is_refused(http: HttpStage, headers: dict[str, str], status: int) -> None:
+    """This includes the types that a form on another site can send."""
     answer = await http.client.post("/topics", content=b'{"name": "orders"}', headers=headers)
     assert answer.status_code == status, answer.text
 
@@ -115,8 +115,8 @@ async def test_a_body_is_of_a_type_that_the_call_takes(http: HttpStage, headers:
         (b'{"name": "x", "settings": {"retention.ms": []}}', "settings[...]"),
     ],
 )  # fmt: skip
-async def test_a_body_that_is_no_json_or_another_is_the_clients_error(http: HttpStage, body: bytes, field: Any) -> None:
-    """Whatever it is, the answer is a 400 that names the input where there is one."""
+async def test_invalid_json_body_gets_400(http: HttpStage, body: bytes, field: Any) -> None:
+    """The problem names the field at fault, if there is one."""
     answer = await http.client.post("/topics", content=body)
     assert (answer.status_code, answer.json()["code"]) in {(400, "INVALID_INPUT"), (400, "INVALID_TOPIC")}, answer.text
     assert answer.json().get("field") == field, answer.text

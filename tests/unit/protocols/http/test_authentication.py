@@ -1,4 +1,4 @@
-"""Who sends a request over HTTP, and what nobody gets who has not said so."""
+"""How HTTP clients authenticate, and what anonymous clients are refused."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ async def log_in(http: HttpStage, password: str = PASSWORD, **given: Any) -> htt
     return await http.client.post("/login", json={"user": "alice", "password": password}, **{"headers": OWN, **given})
 
 
-async def test_nobody_gets_in_unknown(http: HttpStage) -> None:
-    """Each call is answered 401 with the ways to say who one is, but for those that are everybody's."""
+async def test_anonymous_requests_get_401(http: HttpStage) -> None:
+    """The response lists the authentication schemes. Only the public calls are exempt."""
     for route in API_ROUTES:
         name = f"{route.call.method} {route.call.path}"
         answer = await http.client.request(route.call.method, route.call.path.replace("{", "").replace("}", ""))
@@ -44,15 +44,15 @@ async def test_nobody_gets_in_unknown(http: HttpStage) -> None:
         assert answer.headers["www-authenticate"] == 'Basic realm="logmq", charset="UTF-8", Bearer realm="logmq"', name
 
 
-async def test_the_page_is_everybodys_and_nothing_else(http: HttpStage) -> None:
-    """It is the same for all; what it shows it asks for. The documents say what there is, and are not everybody's."""
+async def test_only_the_console_page_is_public(http: HttpStage) -> None:
+    """It is static and fetches its data separately. The API documentation needs a login."""
     assert (await http.client.get("/", headers={"accept": "text/html"})).status_code == 200
     for path in ("/docs", "/openapi.json", "/nowhere", "/v1/stream/x", "/console"):
         assert (await http.client.get(path)).status_code == 401
 
 
-async def test_a_password_or_a_token_says_who_it_is(http: HttpStage) -> None:
-    """In the header Authorization, whatever the letter case of its scheme."""
+async def test_password_or_token_authenticates(http: HttpStage) -> None:
+    """They are sent in the Authorization header, whose scheme is case-insensitive."""
     token = await http.context.security.tokens.create("alice", "nightly")
     ways: list[dict[str, Any]] = [{"auth": ALICE}, {"headers": {"authorization": f"bearer {token}"}}]
     for given in ways:
@@ -65,15 +65,14 @@ async def test_a_password_or_a_token_says_who_it_is(http: HttpStage) -> None:
     "header",
     ["Basic", "Basic !", "Basic YWxpY2U=", "Basic /w==", "Bearer", "Bearer lmq_x", "Digest x", "Negotiate", ""],
 )
-async def test_what_says_nothing_is_refused(http: HttpStage, header: str) -> None:
-    """With 401, whatever it is."""
+async def test_invalid_authorization_header_gets_401(http: HttpStage, header: str) -> None:
     answer = await http.client.get("/topics", headers={"authorization": header})
     assert answer.status_code == 401
     assert answer.headers["www-authenticate"]
 
 
 async def test_wrong_passwords_and_unknown_users_look_alike(http: HttpStage) -> None:
-    """The same answer, to a login as well; it does not repeat what was sent."""
+    """Both get the same response, also from /login, and it does not repeat the credentials."""
     answers = [await http.client.get("/topics", auth=auth) for auth in (("alice", "wrong-one"), ("bob", PASSWORD))]
     answers += [
         await http.client.post("/login", json={"user": user, "password": "wrong-one"}) for user in ("alice", "bob")
@@ -82,15 +81,15 @@ async def test_wrong_passwords_and_unknown_users_look_alike(http: HttpStage) -> 
     assert "wrong-one" not in answers[0].text
 
 
-async def test_a_browsers_page_is_not_told_of_basic(http: HttpStage) -> None:
-    """Its browser would open a window of its own above the console's login."""
+async def test_browsers_get_no_basic_challenge(http: HttpStage) -> None:
+    """The browser would open its own dialog on top of the console's login form."""
     answer = await http.client.get("/topics", headers={"sec-fetch-mode": "cors", "sec-fetch-site": "same-origin"})
     assert answer.headers["www-authenticate"] == 'Bearer realm="logmq"'
 
 
 @pytest.mark.parametrize("name", ["token", "access_token", "password", "TOKEN", "api_key"])
 async def test_secrets_in_the_url_are_refused(http: HttpStage, name: str) -> None:
-    """Right or wrong, known or not: URLs are kept in logs."""
+    """It does not matter whether they are valid, because URLs end up in logs."""
     token = await http.context.security.tokens.create("alice", "nightly")
     ways: list[dict[str, Any]] = [{}, {"auth": ALICE}]
     for given in ways:
@@ -102,8 +101,8 @@ async def test_secrets_in_the_url_are_refused(http: HttpStage, name: str) -> Non
 # -- logins of the console -------------------------------------------------------------------------------------------
 
 
-async def test_a_login_is_a_cookie_out_of_reach(http: HttpStage) -> None:
-    """Of scripts and of other sites; with it the console's pages do what its user may."""
+async def test_login_cookie_is_hidden_from_scripts_and_other_sites(http: HttpStage) -> None:
+    """With it, the console has the rights of its user."""
     answer = await log_in(http)
     assert (answer.status_code, answer.json()["method"]) == (200, "cookie")
     cookie = answer.headers["set-cookie"]
@@ -116,15 +115,15 @@ async def test_a_login_is_a_cookie_out_of_reach(http: HttpStage) -> None:
     assert (await http.client.post("/topics", json={"name": "t"}, headers=OWN)).status_code == 201
 
 
-async def test_over_tls_the_cookie_stays_there(http: HttpStage) -> None:
-    """Also where TLS ends in front of the broker, as the browser's Origin says."""
+async def test_login_cookie_is_secure_over_tls(http: HttpStage) -> None:
+    """This also holds behind a proxy that terminates TLS, which the Origin header reveals."""
     answer = await log_in(http, headers={"origin": "https://localhost"})
     assert answer.headers["set-cookie"].startswith("__Host-logmq-")
     assert "; Secure" in answer.headers["set-cookie"]
 
 
-async def test_a_cookie_changes_nothing_for_others(http: HttpStage) -> None:
-    """A page of another site, a program without an Origin, and an origin that may read the API (CORS): none can."""
+async def test_cookie_does_not_authorize_changes_from_other_origins(http: HttpStage) -> None:
+    """This covers other sites, requests without an Origin, and origins allowed by CORS."""
     await log_in(http)
     given: list[dict[str, str]] = [
         {"origin": "http://evil.example"},
@@ -138,8 +137,7 @@ async def test_a_cookie_changes_nothing_for_others(http: HttpStage) -> None:
     assert (await http.client.get("/topics")).status_code == 200
 
 
-async def test_a_login_ends_with_its_time(http: HttpStage) -> None:
-    """To the second."""
+async def test_login_expires_on_time(http: HttpStage) -> None:
     await log_in(http)
     http.clock.seconds += 12 * 3600 - 1
     assert (await http.client.get("/topics")).status_code == 200
@@ -148,7 +146,7 @@ async def test_a_login_ends_with_its_time(http: HttpStage) -> None:
 
 
 async def test_a_login_ends_with_a_logout(http: HttpStage) -> None:
-    """The cookie is taken away, and is worth nothing to whoever kept it."""
+    """The cookie is removed, and a copy of it no longer works."""
     await log_in(http)
     kept = dict(http.client.cookies)
     answer = await http.client.post("/logout", headers=OWN)
@@ -159,8 +157,8 @@ async def test_a_login_ends_with_a_logout(http: HttpStage) -> None:
     assert (await http.client.post("/logout", headers=OWN)).status_code == 204
 
 
-async def test_a_login_ends_with_its_password_and_its_user(http: HttpStage) -> None:
-    """Whoever has learnt a password is out when it is changed."""
+async def test_login_ends_when_its_password_changes_or_its_user_is_deleted(http: HttpStage) -> None:
+    """Changing a leaked password therefore logs the intruder out."""
     users = http.context.security.users
     await log_in(http)
     await users.set_password("alice", "another battery")
@@ -172,7 +170,7 @@ async def test_a_login_ends_with_its_password_and_its_user(http: HttpStage) -> N
 
 
 async def test_logins_are_bounded(http: HttpStage) -> None:
-    """A user's oldest one ends for one too many."""
+    """Beyond the limit, a user's oldest login ends."""
     await log_in(http)
     first = dict(http.client.cookies)
     for _ in range(HTTP_LOGINS_A_USER_MAX):
@@ -185,7 +183,7 @@ async def test_logins_are_bounded(http: HttpStage) -> None:
 
 
 async def test_failed_logins_are_throttled(http: HttpStage) -> None:
-    """Beyond so many a minute none is looked at; the audit log names whom they claimed to be, and no password."""
+    """Beyond the limit per minute, passwords are not checked. The audit log has the claimed user, but no password."""
     attempts = [log_in(http, "wrong-password") for _ in range(LOGIN_FAILURES_OF_ADDRESS + 1)]
     statuses = [answer.status_code for answer in await asyncio.gather(*attempts)]
     assert set(statuses) == {401, 429}
@@ -193,7 +191,7 @@ async def test_failed_logins_are_throttled(http: HttpStage) -> None:
     assert (refused.status_code, refused.headers["retry-after"]) == (429, "60")
 
 
-async def test_a_login_is_small(http: HttpStage) -> None:
+async def test_login_body_size_is_limited(http: HttpStage) -> None:
     """Clients that have not logged in cannot make the broker hold and hash megabytes."""
     for said in ({}, {"transfer-encoding": "chunked"}):
         refused = await log_in(http, "x" * LOGIN_REQUEST_SIZE_MAX, headers=OWN | said)
@@ -206,7 +204,7 @@ async def test_a_login_is_small(http: HttpStage) -> None:
 
 
 async def test_logins_are_in_the_audit_log(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
-    """Those that succeeded, and those that did not; what was typed is in none."""
+    """Both successful and failed logins are recorded, without their passwords."""
     caplog.set_level(logging.INFO, "logmq.audit")
     await log_in(http, "wrong-password")
     await log_in(http)
@@ -216,8 +214,8 @@ async def test_logins_are_in_the_audit_log(http: HttpStage, caplog: pytest.LogCa
     assert PASSWORD not in caplog.text
 
 
-async def test_where_nobody_is_asked_there_is_no_login(tmp_path: Path) -> None:
-    """And everybody is nobody."""
+async def test_login_is_refused_if_authentication_is_off(tmp_path: Path) -> None:
+    """Every client is anonymous then."""
     async with http_stage(tmp_path) as made:
         assert (await log_in(made)).json()["code"] == "AUTHENTICATION_OFF"
         who = (await made.client.get("/whoami")).json()
@@ -226,7 +224,7 @@ async def test_where_nobody_is_asked_there_is_no_login(tmp_path: Path) -> None:
 
 
 async def test_metrics_can_be_public(tmp_path: Path) -> None:
-    """By a setting: a scraper needs no password then, and gets nothing else."""
+    """With metrics_public, a scraper needs no password, and has access to nothing else."""
     async with http_stage(tmp_path, authentication="required", metrics_public=True) as made:
         assert (await made.client.get("/metrics")).status_code == 200
         assert (await made.client.get("/topics")).status_code == 401
@@ -235,8 +233,8 @@ async def test_metrics_can_be_public(tmp_path: Path) -> None:
 # -- users, tokens and quotas ----------------------------------------------------------------------------------------
 
 
-async def test_users_are_made_shown_and_deleted(http: HttpStage) -> None:
-    """A password goes in and never out."""
+async def test_users_are_created_listed_and_deleted(http: HttpStage) -> None:
+    """No response contains a password."""
     made = await http.client.post("/users", json={"user": "bob", "password": "bobs password"}, auth=ALICE)
     assert (made.status_code, made.json()["user"]) == (201, "bob")
     shown = await http.client.get("/users", auth=ALICE)
@@ -249,8 +247,8 @@ async def test_users_are_made_shown_and_deleted(http: HttpStage) -> None:
     assert (short.status_code, "short" in short.json()["detail"]) == (400, False)
 
 
-async def test_what_is_ones_own_needs_no_right(http: HttpStage) -> None:
-    """A user changes its password and its tokens, and sees no others'."""
+async def test_own_password_and_tokens_need_no_right(http: HttpStage) -> None:
+    """A user can change these, but cannot see the tokens of others."""
     await http.context.security.users.add("bob", "bobs password")
     bob: dict[str, Any] = {"auth": ("bob", "bobs password")}
     assert (await http.client.get("/users", **bob)).status_code == 403
@@ -267,8 +265,8 @@ async def test_what_is_ones_own_needs_no_right(http: HttpStage) -> None:
     assert (await http.client.get("/whoami", **bob)).status_code == 401
 
 
-async def test_a_token_does_not_lead_to_another_one(http: HttpStage) -> None:
-    """Whoever finds a token that expires must not make a lasting one of it, or take over the account."""
+async def test_token_cannot_create_tokens_or_change_the_password(http: HttpStage) -> None:
+    """Someone who finds a short-lived token must not be able to keep access to the account."""
     await http.context.security.users.add("bob", "bobs password")
     token = await http.context.security.tokens.create("bob", "short")
     bob: dict[str, Any] = {"headers": {"authorization": f"bearer {token}"}}
@@ -279,7 +277,7 @@ async def test_a_token_does_not_lead_to_another_one(http: HttpStage) -> None:
 
 
 async def test_quotas_are_set_and_removed(http: HttpStage) -> None:
-    """Of a user and of all who have none; zero is refused in words."""
+    """This applies to a user's quota and to the default. A rate of zero is refused."""
     assert (await http.client.put("/quotas/users/bob", json={"produce": 1000}, auth=ALICE)).status_code == 204
     assert (await http.client.put("/quotas/default", json={"fetch": 5}, auth=ALICE)).status_code == 204
     assert (await http.client.get("/quotas", auth=ALICE)).json() == {

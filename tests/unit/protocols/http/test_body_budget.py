@@ -1,4 +1,4 @@
-"""Bodies of all clients together have bounded budget; small ones need none of it."""
+"""The request bodies of all clients share a memory budget, which small bodies do not use."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ async def nothing(scope: Any, receive: Any, send: Any) -> None:
     """An application that does nothing."""
 
 
-def test_a_claim_grows_until_there_is_no_room() -> None:
-    """And what it holds is free again when it is released."""
+def test_claim_grows_up_to_the_budget() -> None:
+    """Its memory is available again once it is released."""
     budget = BodyBudget(nothing, 10 * HTTP_SMALL_BODY_SIZE)
     first, second = Claim(budget), Claim(budget)
     first.grow(6 * HTTP_SMALL_BODY_SIZE)
@@ -38,7 +38,7 @@ def test_a_claim_grows_until_there_is_no_room() -> None:
 
 
 async def test_half_received_bodies_do_not_fill_the_memory(http: HttpStage) -> None:
-    """Beyond the budget large ones are told to come again, small ones are stored; what leaves makes budget."""
+    """Beyond the budget, large bodies are told to retry and small ones are stored. A disconnect frees its share."""
     app = make_app(http.context)
     piece, count = b" " * (8 * MIB), HTTP_BODIES_SIZE_MAX // (8 * MIB)
     headers = {"host": "localhost", "content-type": "application/json"}
@@ -66,8 +66,8 @@ async def test_half_received_bodies_do_not_fill_the_memory(http: HttpStage) -> N
         await task.__aexit__(None, None, None)
 
 
-async def test_a_body_that_keeps_room_for_long_is_refused(tmp_path: Path) -> None:
-    """However often a piece of it comes."""
+async def test_slow_body_is_refused(tmp_path: Path) -> None:
+    """This happens even if pieces of it keep arriving."""
     async with http_stage(tmp_path / "data") as http:
         client = Client("POST", "/topics/t/records", headers={"host": "localhost", "content-type": "application/json"})
         async with running(client, make_app(http.context)) as task:

@@ -1,4 +1,4 @@
-"""The broker over HTTP: what it is, how it is set, what it has counted, whether it takes requests."""
+"""The calls for the broker's description, settings, statistics and health."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def test_topics_count_what_is_appended(http: HttpStage) -> None:
 
 
 async def test_the_broker_is_described(http: HttpStage) -> None:
-    """What a person wants to know first; the broker's own topics do not count."""
+    """The counts leave out internal topics."""
     await http.broker.broker.topics.create("orders", format=Format.BATCH, partition_count=3)
     await http.post("orders", {"records": [{"value": "x", "partition": 1}]})
     http.context.broker.metrics.connections.open |= {"http": [1, 2], "text": [3]}
@@ -76,8 +76,8 @@ async def test_no_setting_shows_a_password(tmp_path: Path) -> None:
         assert "hun" not in answer.text
 
 
-async def test_statistics_grow_with_what_is_done(http: HttpStage) -> None:
-    """So that the difference of two of them is what happened in between."""
+async def test_statistics_count_activity(http: HttpStage) -> None:
+    """The difference between two responses is what happened in between."""
     before = await asked(http, "/broker/statistics")
     await http.post("orders", {"records": [{"value": "x" * 100}] * 20})
     await http.read("orders")
@@ -97,7 +97,7 @@ async def test_statistics_grow_with_what_is_done(http: HttpStage) -> None:
     assert (after["waiting_bytes"], after["disk_free_bytes"] > 0) == (0, True)
 
 
-async def test_probes(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_liveness_and_readiness_probes(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     """A broker that stops is alive and not ready; after a failed sync it is neither, and says why."""
     for path in ("/healthz", "/readyz"):
         assert (await asked(http, path))["status"] == "ready"

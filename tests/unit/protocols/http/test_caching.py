@@ -14,15 +14,15 @@ ALICE = ("alice", "correct horse battery")
 
 @pytest.mark.parametrize("path", ["/streams/s", "/openapi.json", "/docs", "/docs/style.css"])
 @pytest.mark.parametrize("known", ["*", " * ", "{}", 'W/{}, "other"'])
-async def test_a_client_that_has_the_answer_does_not_get_it_again(http: HttpStage, path: str, known: str) -> None:
-    """By its tag, or by `*`, which stands for any (RFC 9110, 13.1.2)."""
+async def test_matching_etag_gets_304(http: HttpStage, path: str, known: str) -> None:
+    """`*` matches any tag (RFC 9110, 13.1.2)."""
     await http.client.put("/streams/s", headers=TEXT, content=b"hello")
     tag = (await http.client.get(path)).headers["etag"]
     answer = await http.client.get(path, headers={"If-None-Match": known.format(tag)})
     assert (answer.status_code, answer.content, answer.headers["etag"]) == (304, b"", tag)
 
 
-async def test_a_tag_may_be_on_a_second_line(http: HttpStage) -> None:
+async def test_etag_may_be_in_a_repeated_header(http: HttpStage) -> None:
     """Lines of the same header are one list."""
     tag = (await http.client.get("/docs")).headers["etag"]
     answer = await http.client.get("/docs", headers=[("If-None-Match", '"other"'), ("If-None-Match", tag)])
@@ -43,21 +43,21 @@ async def test_a_tag_may_be_on_a_second_line(http: HttpStage) -> None:
         ("", False),
     ],
 )
-async def test_only_who_takes_it_gets_it_compressed(http: HttpStage, accepted: str, packed: bool) -> None:
-    """A weight of zero means: not this one (RFC 9110, 12.4.2)."""
+async def test_compression_follows_accept_encoding(http: HttpStage, accepted: str, packed: bool) -> None:
+    """A weight of zero excludes an encoding (RFC 9110, 12.4.2)."""
     answer = await http.client.get("/", headers={"Accept": "text/html", "Accept-Encoding": accepted})
     assert answer.status_code == 200
     assert answer.headers.get("content-encoding") == ("gzip" if packed else None)
 
 
-async def test_who_refuses_pages_gets_the_list(http: HttpStage) -> None:
-    """The weight counts for the type of the front page, too."""
+async def test_client_that_refuses_html_gets_the_list_of_calls(http: HttpStage) -> None:
+    """Weights also apply to the type of the front page."""
     answer = await http.client.get("/", headers={"Accept": "text/html;q=0, text/plain"})
     assert answer.headers["content-type"].startswith("text/plain")
 
 
-async def test_what_a_user_reads_stays_in_no_cache(tmp_path: Path) -> None:
-    """The next user of the browser would be shown it without a login."""
+async def test_authenticated_responses_are_not_cached(tmp_path: Path) -> None:
+    """The next user of the browser could otherwise see them without a login."""
     async with http_stage(tmp_path, authentication="required", superusers=("alice",)) as http:
         await http.context.security.users.add(*ALICE)
         await http.client.put("/streams/s", headers=TEXT, content=b"hello", auth=ALICE)
@@ -69,8 +69,8 @@ async def test_what_a_user_reads_stays_in_no_cache(tmp_path: Path) -> None:
         assert (answer.status_code, answer.headers["cache-control"]) == (304, "no-store")
 
 
-async def test_what_everybody_reads_is_cached_for_a_while(http: HttpStage) -> None:
-    """But not for those who say who they are, to a proxy in front of the broker."""
+async def test_anonymous_responses_may_be_cached(http: HttpStage) -> None:
+    """A proxy must not serve them to clients that authenticate."""
     await http.client.put("/streams/s", headers=TEXT, content=b"hello")
     for query in ({}, {"offset": "-1", "live": "long-poll"}):
         answer = await http.client.get("/streams/s", params=query)
@@ -78,8 +78,8 @@ async def test_what_everybody_reads_is_cached_for_a_while(http: HttpStage) -> No
         assert answer.headers["vary"] == "Authorization, Cookie"
 
 
-async def test_allowed_pages_see_all_that_a_stream_says(tmp_path: Path) -> None:
-    """Clients in a browser work as others do: no header of the protocol is hidden from them."""
+async def test_cors_exposes_all_durable_stream_headers(tmp_path: Path) -> None:
+    """Clients in a browser therefore work like any others."""
     async with http_stage(tmp_path, http_allowed_origins=("https://app.example",)) as http:
         http.client.headers["origin"] = "https://app.example"
         producer = {"Producer-Id": "p", "Producer-Epoch": "1"}

@@ -45,8 +45,8 @@ async def client_of(store: ClusterStore, leadership: Leadership) -> httpx.AsyncC
     return httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://localhost")
 
 
-async def test_a_member_tells_of_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Brokers and lanes by etcd, and its own latencies, objects and checkpoint; 503 while etcd does not answer."""
+async def test_cluster_member_describes_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Brokers and lanes come from etcd, the other fields from the member. Without etcd the status is 503."""
     world, bench = World(), Bench()
     bench.spec("the broker makes a topic of its own, which gets the first id")
     spec = bench.spec("t")

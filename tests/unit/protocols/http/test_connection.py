@@ -1,4 +1,4 @@
-"""One HTTP connection: how long a client may take, how much it may send ahead, in which order it is answered."""
+"""One HTTP connection: its timeouts, the limits on pipelining, and the order of responses."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ def problem(answer: bytes) -> Any:
 # -- time --------------------------------------------------------------------------------------------------------------
 
 
-async def test_headers_that_come_slowly_are_cut_off() -> None:
-    """However often a byte of them comes: the whole head has its time, and not a second more."""
+async def test_slow_headers_time_out() -> None:
+    """The deadline applies to all headers together, even if single bytes keep arriving."""
     session = HttpConnectionSession(Held())
     head = request()
     for byte in head[:10]:
@@ -72,8 +72,8 @@ async def test_headers_that_come_slowly_are_cut_off() -> None:
     assert session.transport.ended
 
 
-async def test_the_head_of_each_request_has_its_own_time() -> None:
-    """And a connection that waits between two of them is closed without a word."""
+async def test_each_request_has_its_own_header_timeout() -> None:
+    """A connection that is idle between requests is closed without a response."""
     app = Held()
     session = HttpConnectionSession(app)
     for _ in range(3):
@@ -86,8 +86,8 @@ async def test_the_head_of_each_request_has_its_own_time() -> None:
     assert session.statuses == [200] * 3 + [408]
 
 
-async def test_a_connection_that_waits_for_long_is_closed() -> None:
-    """Empty lines are no requests, and nothing is said to a client that said nothing."""
+async def test_idle_connection_is_closed() -> None:
+    """Empty lines do not count as requests, and the client gets no response."""
     app = Held()
     session = HttpConnectionSession(app)
     await app.let_go()
@@ -102,7 +102,7 @@ async def test_a_connection_that_waits_for_long_is_closed() -> None:
 
 
 async def test_a_client_that_reads_nothing_is_dropped() -> None:
-    """After slow_reader_timeout_ms without taking a byte, whatever it was sent."""
+    """This happens when it has read nothing for slow_reader_timeout_ms."""
     app = Held(size=1_000_000)
     session = HttpConnectionSession(app)
     session.transport.room = 64 * 1024
@@ -117,7 +117,7 @@ async def test_a_client_that_reads_nothing_is_dropped() -> None:
 
 
 async def test_a_client_that_reads_all_is_not_dropped() -> None:
-    """The time counts from when it stopped to read."""
+    """The timeout starts only when it stops reading."""
     app = Held(size=1_000_000)
     session = HttpConnectionSession(app)
     session.transport.room = 64 * 1024
@@ -129,8 +129,8 @@ async def test_a_client_that_reads_all_is_not_dropped() -> None:
     assert not session.transport.aborted
 
 
-async def test_a_closed_connection_whose_last_bytes_nobody_reads_is_dropped() -> None:
-    """A transport that closes waits for them without end."""
+async def test_closing_connection_is_aborted_if_nobody_reads() -> None:
+    """The transport would otherwise wait forever to flush its buffer."""
     app = Held(size=1000)
     session = HttpConnectionSession(app)
     session.transport.room = 64 * 1024
@@ -144,8 +144,8 @@ async def test_a_closed_connection_whose_last_bytes_nobody_reads_is_dropped() ->
 # -- requests that are sent ahead --------------------------------------------------------------------------------------
 
 
-async def test_requests_sent_ahead_are_answered_in_their_order() -> None:
-    """Few are parsed before their turn: the rest waits as bytes, and nothing more is read."""
+async def test_pipelined_requests_are_answered_in_order() -> None:
+    """Only a few are parsed in advance. The rest stays buffered, and reading pauses."""
     app = Held()
     session = HttpConnectionSession(app)
     session.send(b"".join(request(f"/{number}") for number in range(5000)))
@@ -160,8 +160,8 @@ async def test_requests_sent_ahead_are_answered_in_their_order() -> None:
     assert session.transport.reading
 
 
-async def test_a_head_that_the_broker_does_not_read_is_not_slow() -> None:
-    """A request that was sent ahead may be cut where the broker paused."""
+async def test_header_timeout_pauses_with_reading() -> None:
+    """A pipelined request may be incomplete only because the broker paused reading."""
     app = Held()
     session = HttpConnectionSession(app)
     last = request("/c")
@@ -173,8 +173,7 @@ async def test_a_head_that_the_broker_does_not_read_is_not_slow() -> None:
     assert session.statuses == [200] * 3
 
 
-async def test_a_body_behind_another_request_arrives_in_whole() -> None:
-    """Its bytes wait, too."""
+async def test_pipelined_body_arrives_whole() -> None:
     app = Held()
     session = HttpConnectionSession(app)
     await app.let_go(3)
@@ -186,8 +185,8 @@ async def test_a_body_behind_another_request_arrives_in_whole() -> None:
     assert session.statuses == [200] * 3
 
 
-async def test_what_cannot_be_parsed_is_answered_behind_what_was_asked_before() -> None:
-    """Else the client would take the refusal for the answer to its first request."""
+async def test_parse_error_is_reported_after_earlier_responses() -> None:
+    """The client would otherwise mistake it for the response to its first request."""
     app = Held()
     session = HttpConnectionSession(app)
     await session.ask(request("/a") + request("/b") + b"nonsense\r\n\r\n" + request("/c"))
@@ -207,7 +206,7 @@ async def test_a_text_command_that_looks_like_http_is_explained() -> None:
 
 
 async def test_a_broken_body_ends_the_request_that_it_belongs_to() -> None:
-    """The handler is told that its client is gone; the client, what was wrong."""
+    """The handler sees a disconnect, and the client is told what was wrong."""
     app = Held()
     session = HttpConnectionSession(app)
     await session.ask(request("/body", "transfer-encoding: chunked", method="POST"))
@@ -217,8 +216,8 @@ async def test_a_broken_body_ends_the_request_that_it_belongs_to() -> None:
     assert session.statuses == [400]
 
 
-async def test_a_broken_body_behind_another_request_ends_only_its_own() -> None:
-    """The one before is answered."""
+async def test_broken_pipelined_body_fails_only_its_own_request() -> None:
+    """The request before it is answered."""
     app = Held()
     session = HttpConnectionSession(app)
     head = request("/body", "transfer-encoding: chunked", method="POST")
@@ -229,7 +228,7 @@ async def test_a_broken_body_behind_another_request_ends_only_its_own() -> None:
 
 
 async def test_an_answer_before_the_body_is_complete_ends_the_connection() -> None:
-    """It says so; what still comes goes by until the client ends its side, or for a few seconds."""
+    """The response announces it. Further input is discarded until the client closes, or for a few seconds."""
     app = Held()
     session = HttpConnectionSession(app)
     await app.let_go()
@@ -245,8 +244,8 @@ async def test_an_answer_before_the_body_is_complete_ends_the_connection() -> No
 # -- leaving -----------------------------------------------------------------------------------------------------------
 
 
-async def test_a_client_that_ends_its_side_is_answered() -> None:
-    """All that it has asked for, then the connection ends."""
+async def test_half_closed_client_gets_all_its_responses() -> None:
+    """Then the connection is closed."""
     app = Held()
     session = HttpConnectionSession(app)
     await session.ask(request("/a") + request("/b"))
@@ -256,8 +255,8 @@ async def test_a_client_that_ends_its_side_is_answered() -> None:
     assert session.transport.closed
 
 
-async def test_a_client_that_ended_its_side_is_not_waited_for() -> None:
-    """Most that do so have gone: their requests are given up after a few seconds."""
+async def test_requests_of_a_half_closed_client_time_out() -> None:
+    """Such a client has usually gone, so its requests are cancelled after a few seconds."""
     session = HttpConnectionSession(Held())
     await session.ask(request("/a"))
     assert session.connection.eof_received()
@@ -266,8 +265,8 @@ async def test_a_client_that_ended_its_side_is_not_waited_for() -> None:
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET / HT", request("/body", "content-length: 9", method="POST") + b"abc"])
-async def test_a_client_that_ends_its_side_too_early_has_gone(sent: bytes) -> None:
-    """Nothing can be answered."""
+async def test_half_close_within_a_request_is_a_disconnect(sent: bytes) -> None:
+    """No response is sent."""
     app = Held()
     session = HttpConnectionSession(app)
     await session.ask(sent)
@@ -278,8 +277,8 @@ async def test_a_client_that_ends_its_side_too_early_has_gone(sent: bytes) -> No
     assert len(session.state.connections) == 0
 
 
-async def test_a_lost_client_is_told_to_the_request_that_runs() -> None:
-    """Even if another one stands behind it."""
+async def test_running_request_sees_a_disconnect() -> None:
+    """This holds even if a pipelined request is waiting behind it."""
     app = Held()
     session = HttpConnectionSession(app)
     session.send(request("/body", "content-length: 1", method="POST"))
@@ -289,8 +288,8 @@ async def test_a_lost_client_is_told_to_the_request_that_runs() -> None:
     assert app.gone == ["/body"]
 
 
-async def test_a_drain_waits_for_what_has_begun() -> None:
-    """An idle connection is closed at once, a busy one with its answer, which says so."""
+async def test_drain_waits_for_running_requests() -> None:
+    """An idle connection is closed at once, and a busy one after its response, which announces that."""
     app = Held()
     idle, busy = HttpConnectionSession(app), HttpConnectionSession(app)
     await busy.ask(request("/a"))
@@ -307,8 +306,8 @@ async def test_a_drain_waits_for_what_has_begun() -> None:
 
 
 @pytest.mark.parametrize("wish", ["h2c", "websocket, h2c", "tls/1.0"])
-async def test_a_wish_for_another_protocol_is_ignored(wish: str) -> None:
-    """Java's clients wish for HTTP/2 with the first request, whose body must not pass for another request."""
+async def test_upgrade_to_another_protocol_is_ignored(wish: str) -> None:
+    """Java's client asks for HTTP/2 in its first request, whose body must not be parsed as another request."""
     app = Held()
     session = HttpConnectionSession(app)
     await app.let_go(3)
@@ -319,10 +318,10 @@ async def test_a_wish_for_another_protocol_is_ignored(wish: str) -> None:
     assert (session.statuses, app.seen) == ([200, 200], ["/body", "/next"])
 
 
-async def test_a_head_that_is_refused_is_told_so_with_a_wish_for_another_protocol(
+async def test_invalid_request_with_an_upgrade_header_is_refused_as_usual(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """What is wrong is answered as without the wish, and is no accident of ours."""
+    """It gets the same response as without the header, and no error is logged."""
     session = HttpConnectionSession(Held())
     await session.ask(b"GET /topics\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n")
     assert session.statuses == [505]
@@ -333,7 +332,7 @@ async def test_a_head_that_is_refused_is_told_so_with_a_wish_for_another_protoco
 
 
 async def test_an_answer_of_known_length_is_one_write(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Head and body together; a stream's head goes out at once, and so does that of an answer without a body."""
+    """Headers and body are written together. The headers of a stream, or of an empty response, are sent at once."""
 
     async def app(scope: Any, _: Any, send: Any) -> None:
         headers = [] if scope["path"] == "/stream" else [(b"content-length", b"4")]
@@ -360,8 +359,7 @@ async def test_an_answer_of_known_length_is_one_write(monkeypatch: pytest.Monkey
 
 
 async def test_http_1_0_gets_no_chunks() -> None:
-    """It does not know them: the answer is the bytes until the connection ends (RFC 9112, 6.1). Nor does it know the
-    status 100."""
+    """The response ends with the connection instead (RFC 9112, 6.1). Such a client gets no status 100 either."""
 
     async def app(_: Any, receive: Any, send: Any) -> None:
         assert (await receive())["body"] == b"body"

@@ -46,8 +46,8 @@ RECORDS = [
 ]
 
 
-async def test_a_copy_is_like_its_source(http: HttpStage) -> None:
-    """Keys, headers, times, partitions, order and settings; it says how much there was."""
+async def test_copy_matches_its_source(http: HttpStage) -> None:
+    """It has the same keys, headers, timestamps, partitions, order and settings. The response has the totals."""
     body = {"name": "t", "partitions": 3, "settings": {"retention.ms": "30d", "max.message.bytes": 5000}}
     assert (await http.client.post("/topics", json=body)).status_code == 201
     for index in range(3):
@@ -62,8 +62,8 @@ async def test_a_copy_is_like_its_source(http: HttpStage) -> None:
     assert made["partitions"] == source["partitions"]
 
 
-async def test_a_part(http: HttpStage) -> None:
-    """From and until positions as in reading, also within a batch."""
+async def test_copies_a_range(http: HttpStage) -> None:
+    """`from` and `until` are positions as in reading, and may be inside a batch."""
     times = [NOW_MS - 10_000 + 1000 * n for n in range(10)]
     await http.post("t", {"records": [{"value": str(n), "timestamp_ms": ms} for n, ms in enumerate(times)]})
     whole = await contents(http, "t")
@@ -74,8 +74,8 @@ async def test_a_part(http: HttpStage) -> None:
         assert await contents(http, f"u{number}") == wanted
 
 
-async def test_another_number_of_partitions(http: HttpStage) -> None:
-    """Keys go where producers send them, in their order."""
+async def test_copies_into_another_number_of_partitions(http: HttpStage) -> None:
+    """Keys go where producers would send them, and keep their order."""
     records = [{"key": f"k{n % 7}", "value": str(n), "partition": 0} for n in range(100)]
     await http.post("t", {"records": records})
     await copy(http, "t", "u", partitions=4)
@@ -88,8 +88,8 @@ async def test_another_number_of_partitions(http: HttpStage) -> None:
         assert copied == produced
 
 
-async def test_other_formats(http: HttpStage) -> None:
-    """Values of a plain topic get the times of their commits; keys do not fit into one, which leaves nothing behind."""
+async def test_copies_between_formats(http: HttpStage) -> None:
+    """Plain values get the times of their commits. Copying keys to a plain topic fails, and deletes it."""
     await http.broker.topics.create("p", format=Format.PLAIN)
     await http.post("p", {"records": [{"value": str(n)} for n in range(100)]})
     assert (await copy(http, "p", "q"))[-1][1]["copied_records"] == 100
@@ -105,8 +105,8 @@ async def test_other_formats(http: HttpStage) -> None:
     assert "p3" not in await names(http)
 
 
-async def test_bytes_stay_but_not_their_producer(http: HttpStage) -> None:
-    """Compressed batches are not unpacked; those of decided transactions are no part of one any more."""
+async def test_batches_are_copied_without_their_producer(http: HttpStage) -> None:
+    """Compressed batches are not unpacked, and committed ones are no longer part of a transaction."""
     await http.broker.topics.create("t", format=Format.BATCH)
     packed = encode([BatchRecord(n, NOW_MS, b"k", b"v" * 100) for n in range(50)], Compression.GZIP)
     await http.broker.append([Append(TopicPartition("t", 0), packed, [0], [0], 50, NOW_MS)])
@@ -120,8 +120,8 @@ async def test_bytes_stay_but_not_their_producer(http: HttpStage) -> None:
     assert [value for _, _, value, _ in await contents(http, "u")][-2:] == ["yes", "after"]
 
 
-async def test_an_existing_topic(http: HttpStage) -> None:
-    """It is refused, unless it is asked for; then its own records stay in front."""
+async def test_existing_target_needs_append(http: HttpStage) -> None:
+    """With `append`, the copies follow the target's own records."""
     await http.post("t", {"value": "new"})
     await http.post("u", {"value": "old"})
     answer = await http.client.post("/topics/t/copies", json={"to": "u"})
@@ -145,8 +145,8 @@ async def test_an_existing_topic(http: HttpStage) -> None:
         ({}, 400, None),
     ],
 )
-async def test_refusals(http: HttpStage, wanted: Any, status: int, field: str | None) -> None:
-    """Whatever cannot be copied is refused before anything is made."""
+async def test_invalid_copy_is_refused(http: HttpStage, wanted: Any, status: int, field: str | None) -> None:
+    """Nothing is created."""
     await http.client.post("/topics", json={"name": "t", "partitions": 2})
     answer = await http.client.post("/topics/t/copies", json=wanted)
     assert answer.status_code == status, answer.text
@@ -154,8 +154,8 @@ async def test_refusals(http: HttpStage, wanted: Any, status: int, field: str | 
     assert await names(http) == {"t"}
 
 
-async def test_one_answer_for_all(http: HttpStage) -> None:
-    """Without events the answer is what was copied, or a problem with its status."""
+async def test_copy_without_events_returns_one_response(http: HttpStage) -> None:
+    """It has the totals, or a problem with its status."""
     await http.post("t", {"key": "k", "value": "x"})
     answer = await http.client.post("/topics/t/copies", json={"to": "u"})
     assert (answer.status_code, answer.json()["copied_records"]) == (200, 1)
@@ -165,8 +165,8 @@ async def test_one_answer_for_all(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("accept", ["application/json", "text/event-stream"])
-async def test_a_client_that_goes_gives_the_copy_up(http: HttpStage, accept: str) -> None:
-    """The new topic is deleted again, and there is room for another copy."""
+async def test_disconnect_cancels_the_copy(http: HttpStage, accept: str) -> None:
+    """The new topic is deleted, and another copy can start."""
     await http.post("t", {"value": "x"})
     client = Client("POST", "/topics/t/copies", headers={"content-type": "application/json", "accept": accept})
     client.send(b'{"to": "u"}', more=False)
@@ -180,8 +180,8 @@ async def test_a_client_that_goes_gives_the_copy_up(http: HttpStage, accept: str
     assert await names(http) == {"t"}
 
 
-async def test_a_broker_that_stops(http: HttpStage) -> None:
-    """The client is told, and nothing is left."""
+async def test_stopping_the_broker_cancels_the_copy(http: HttpStage) -> None:
+    """The client gets a problem, and the new topic is deleted."""
     await http.post("t", {"value": "x"})
     http.broker.held = True
     http.context.stopping.set()
@@ -190,8 +190,8 @@ async def test_a_broker_that_stops(http: HttpStage) -> None:
     assert await names(http) == {"t"}
 
 
-async def test_copies_at_a_time_are_bounded(http: HttpStage) -> None:
-    """One too many is told when to come again."""
+async def test_concurrent_copies_are_limited(http: HttpStage) -> None:
+    """A copy beyond the limit is told when to retry."""
     await http.post("t", {"value": "x"})
     http.broker.held = True
     going = [asyncio.create_task(copy(http, "t", f"u{n}")) for n in range(HTTP_COPIES_MAX)]
@@ -204,8 +204,7 @@ async def test_copies_at_a_time_are_bounded(http: HttpStage) -> None:
     assert {events[-1][0] for events in await asyncio.gather(*going)} == {"end"}
 
 
-async def test_records_that_are_deleted_meanwhile(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The copy goes on with what is left."""
+async def test_copy_skips_records_that_are_deleted_meanwhile(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(topic_copy, "_READ_SIZE", 1)
     for number in range(5):
         await http.post("t", {"value": f"{number}" * 20_000})
@@ -223,8 +222,8 @@ async def test_records_that_are_deleted_meanwhile(http: HttpStage, monkeypatch: 
     assert [value[0] for _, _, value, _ in await contents(http, "u")] == ["0", "3", "4"]
 
 
-async def test_the_last_ones_may_be_many(http: HttpStage) -> None:
-    """More of them than one answer with records can have."""
+async def test_copies_the_last_n_records_for_a_large_n(http: HttpStage) -> None:
+    """N is larger than the number of records that one read can return."""
     for _ in range(3):
         await http.post("t", {"records": [{"value": "x"}] * 4000})
     assert (await copy(http, "t", "u", **{"from": "-11000"}))[-1][1]["copied_records"] == 11_000

@@ -21,8 +21,8 @@ def events(text: str) -> dict[str, Any]:
     return {each.get("event", ""): json.loads(each["data"]) for each in found}
 
 
-async def test_only_on_request(http: HttpStage) -> None:
-    """The stored fields stay as they are, with the decoded ones beside them if the client asks."""
+async def test_records_are_decoded_only_on_request(http: HttpStage) -> None:
+    """The decoded fields are added beside the stored ones."""
     await http.post("t", {"key": "7", "value": '{"total": 12.5}'})
     (plain,) = (await http.read("t"))["records"]
     (record,) = (await http.read("t", decode="true"))["records"]
@@ -32,8 +32,8 @@ async def test_only_on_request(http: HttpStage) -> None:
     assert record == plain
 
 
-async def test_the_settings_of_a_topic(tmp_path: Path) -> None:
-    """A topic says once how its fields are encoded; the broker's settings are for all others; a request may differ."""
+async def test_encodings_come_from_request_topic_or_broker(tmp_path: Path) -> None:
+    """A request overrides the topic's settings, which override the broker's."""
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))
     async with http_stage(tmp_path / "data", schema_dir=tmp_path, key_encoding="integer") as http:
         await http.client.post("/topics", json={"name": "t", "settings": {"value.encoding": "avro:order.avsc"}})
@@ -46,7 +46,7 @@ async def test_the_settings_of_a_topic(tmp_path: Path) -> None:
         assert record["decoded"]["value"] == 10
 
 
-async def test_all_calls(tmp_path: Path) -> None:
+async def test_all_calls_decode_alike(tmp_path: Path) -> None:
     """Reading, lines, search, the newest record of a key and live streams return the same."""
     async with schema_registry() as registry, http_stage(tmp_path, schema_registry=registry.address) as http:
         registry.add(ORDER)
@@ -62,8 +62,8 @@ async def test_all_calls(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("query", ["12345", '"id"'])
-async def test_searching_what_people_see(tmp_path: Path, query: str) -> None:
-    """Numbers and names of fields are found in Avro; each match is there once, and the limit counts."""
+async def test_search_matches_decoded_values(tmp_path: Path, query: str) -> None:
+    """Numbers and field names are found in Avro. Each match is reported once, up to the limit."""
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))
     async with http_stage(tmp_path / "data", schema_dir=tmp_path, value_encoding="avro:order.avsc") as http:
         other, wanted = {"value": "no Avro"}, {"value": {"base64": "8sAB"}}
@@ -75,7 +75,7 @@ async def test_searching_what_people_see(tmp_path: Path, query: str) -> None:
             assert (end["matches"], end["reason"]) == (count, reason)
 
 
-async def test_searching_where_some_is_encoded(tmp_path: Path) -> None:
+async def test_search_handles_a_mix_of_encoded_and_other_records(tmp_path: Path) -> None:
     """With a registry, records that name a schema are found among others, in their order."""
     async with schema_registry() as registry, http_stage(tmp_path, schema_registry=registry.address) as http:
         registry.add(ORDER)
@@ -88,8 +88,8 @@ async def test_searching_where_some_is_encoded(tmp_path: Path) -> None:
         assert [each["offset"] for each in found if "value" in each] == [0, 1, 3]
 
 
-async def test_a_record_that_does_not_match(http: HttpStage) -> None:
-    """It is as it is stored, with the reason; the others are decoded."""
+async def test_undecodable_record_is_returned_as_stored(http: HttpStage) -> None:
+    """It comes with the reason, and the other records are decoded."""
     await http.post("t", {"records": [{"value": "{}"}, {"value": "oops"}]})
     good, bad = [each["decoded"] for each in (await http.read("t", value_encoding="json"))["records"]]
     assert (good["value"], bad["value"], bad["value_encoding"]) == ({}, "oops", "text")
@@ -97,8 +97,8 @@ async def test_a_record_that_does_not_match(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("name", ["key_encoding", "value_encoding"])
-async def test_an_encoding_that_is_none(http: HttpStage, name: str) -> None:
-    """The request is refused, and the answer lists what there is."""
+async def test_unknown_encoding_is_refused(http: HttpStage, name: str) -> None:
+    """The problem lists the valid encodings."""
     await http.post("t", {"value": "a"})
     answer = await http.client.get("/topics/t/records", params={name: "avro"})
     assert (answer.status_code, answer.json()["field"]) == (400, name)

@@ -100,8 +100,8 @@ async def test_a_character_survives_a_reconnection(http: HttpStage, waits: bool)
     assert text == "\N{GRINNING FACE}x\n\nyé"
 
 
-async def test_what_never_becomes_a_character_is_replaced(http: HttpStage) -> None:
-    """At the end of the stream, when nothing can follow."""
+async def test_incomplete_character_is_replaced(http: HttpStage) -> None:
+    """This happens at the end of the stream, when no more bytes can follow."""
     await http.client.put("/streams/s", headers=TEXT)
     async with following(http) as reader:
         await append(http, b"caf\xc3")

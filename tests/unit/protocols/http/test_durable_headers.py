@@ -1,4 +1,4 @@
-"""Durable streams: what headers say, offsets and cursors, and refusals. No broker."""
+"""The headers, offsets, cursors and errors of durable streams, tested without a broker."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from logmq.protocols.http.durable.offsets import next_cursor, offset_text, parse
 from logmq.protocols.http.problems import InvalidInput
 
 
-def test_offsets_are_in_the_order_of_their_texts() -> None:
-    """As long as any log can grow."""
+def test_offsets_sort_lexicographically() -> None:
+    """This holds for any size that a log can reach."""
     offsets = [0, 1, 9, 10, 99, 12_345, 10**15, 10**16 - 1]
     texts = [offset_text(offset, epoch) for epoch, offset in enumerate(offsets)]
     assert sorted(texts) == texts
@@ -21,13 +21,13 @@ def test_offsets_are_in_the_order_of_their_texts() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1", "now", "1_0000000000000000", "x" * 33, "٠" * 16 + "_" + "٠" * 16])
-def test_what_was_never_given_out_is_refused(text: str) -> None:
+def test_invalid_offset_is_refused(text: str) -> None:
     with pytest.raises(InvalidInput):
         parse_offset(text)
 
 
 def test_cursors_never_go_back() -> None:
-    """They count intervals of 20 s; one that a client sends back is passed even if no time has."""
+    """They count intervals of 20 s. The next cursor is greater than the client's, even if no time has passed."""
     now_ms = 1_728_432_000_000 + 1000 * 20_000
     assert next_cursor(None, now_ms, 7) == "1000"
     assert next_cursor("900", now_ms, 7) == "1000"
@@ -45,7 +45,7 @@ def test_numbers_are_written_plainly(text: str) -> None:
 @pytest.mark.parametrize(
     "given", [{"producer-id": "p"}, {"producer-id": "", "producer-epoch": "0", "producer-seq": "0"}]
 )
-def test_half_a_producer_is_refused(given: dict[str, str]) -> None:
+def test_incomplete_producer_headers_are_refused(given: dict[str, str]) -> None:
     with pytest.raises(InvalidInput):
         headers.producer_of(Headers(given))
 
@@ -53,17 +53,17 @@ def test_half_a_producer_is_refused(given: dict[str, str]) -> None:
 @pytest.mark.parametrize(
     "text", ["2026-01-31", "2026-13-01T00:00:00Z", "tomorrow", "2026-01-31T00:00:00", "1769817600"]
 )
-def test_moments_are_rfc_3339(text: str) -> None:
+def test_timestamps_are_rfc_3339(text: str) -> None:
     with pytest.raises(InvalidInput):
         headers.expiry_of(Headers({"stream-expires-at": text}))
 
 
-def test_only_true_closes() -> None:
-    """Other values are as if nothing were said."""
+def test_only_the_value_true_closes_a_stream() -> None:
+    """Other values are treated like a missing header."""
     assert headers.closes(Headers({"stream-closed": "TRUE"}))
     assert not any(headers.closes(Headers({"stream-closed": text})) for text in ("1", "yes", "", "false"))
 
 
 def test_every_refusal_has_a_status() -> None:
-    """The table from the streams' refusals to those of the protocol is total."""
+    """The table from errors to the protocol's statuses is complete."""
     assert set(TABLE) == set(refusals.StreamRefusal.__subclasses__())

@@ -59,8 +59,8 @@ async def test_a_compressed_body_is_refused(http: HttpStage) -> None:
     assert (await get(http, "s")).content == b""
 
 
-async def test_a_reader_revalidates_what_it_has(http: HttpStage) -> None:
-    """By the tag as it was, as a proxy that compresses weakens it, or among others."""
+async def test_reader_revalidates_with_an_etag(http: HttpStage) -> None:
+    """The tag may be strong, weakened by a compressing proxy, or one of several."""
     await put(http, "s", TEXT, b"hello")
     tag = (await get(http, "s")).headers["etag"]
     for known, status in {tag: 304, f"W/{tag}": 304, f'"other", {tag}': 304, '"other"': 200}.items():
@@ -91,8 +91,8 @@ async def test_a_topic_becomes_a_stream(http: HttpStage) -> None:
     assert (await put(http, "__consumer_offsets", JSON)).status_code == 403
 
 
-async def test_all_that_is_known_of_a_stream_survives_a_restart(http: HttpStage) -> None:
-    """Type, expiry, producers, the writer's number, forks and deletions; and that it is closed."""
+async def test_stream_state_survives_a_restart(http: HttpStage) -> None:
+    """That is its type, expiry, producers, sequence number, forks and deletions, and whether it is closed."""
     await put(http, "s", JSON | {"Stream-TTL": "100"})
     await post(http, "s", JSON | produced_by("p", 3, 0) | {"Stream-Seq": "b"}, b"1")
     await put(http, "fork", {"Stream-Forked-From": "/streams/s"})
@@ -111,7 +111,7 @@ async def test_all_that_is_known_of_a_stream_survives_a_restart(http: HttpStage)
 
 
 async def test_a_producer_is_known_after_a_restart(http: HttpStage) -> None:
-    """What it sends again is not stored again, and the append that closed the stream is known as that."""
+    """A repeated append is not stored again, and the append that closed the stream is recognized."""
     await put(http, "s", TEXT)
     assert (await post(http, "s", TEXT | produced_by("p", 1, 0), b"one")).status_code == 200
     closing = TEXT | produced_by("p", 1, 1) | {"Stream-Closed": "true"}
@@ -121,8 +121,10 @@ async def test_a_producer_is_known_after_a_restart(http: HttpStage) -> None:
     assert (await get(again, "s")).text == "onetwo"
 
 
-async def test_records_and_what_they_change_are_one_commit(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever fails: an append whose record is not there was not counted, and the stream is as open as before."""
+async def test_records_and_stream_state_are_committed_together(
+    http: HttpStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After any failure, an append that was not stored has not changed the producer or closed the stream."""
     await put(http, "s", TEXT)
     calls: list[int] = []
 
@@ -143,7 +145,7 @@ async def test_records_and_what_they_change_are_one_commit(http: HttpStage, monk
     assert (await get(http, "s")).text == "zeroone"
 
 
-async def test_nothing_comes_behind_the_end(http: HttpStage) -> None:
+async def test_no_append_follows_the_closing_one(http: HttpStage) -> None:
     """An append that comes while the closing one is being stored is refused."""
     await put(http, "s", TEXT)
     http.broker.held = True
@@ -157,8 +159,8 @@ async def test_nothing_comes_behind_the_end(http: HttpStage) -> None:
     assert (await get(http, "s")).text == "end"
 
 
-async def test_appends_of_a_producer_that_overtake_each_other(http: HttpStage) -> None:
-    """Each is judged when the one before it is stored: sent at once, in order, all are taken."""
+async def test_concurrent_appends_of_a_producer_are_accepted(http: HttpStage) -> None:
+    """Each is checked only after the previous one is stored, so all succeed if they are sent in order."""
     await put(http, "s", TEXT)
     answers = await asyncio.gather(
         *[post(http, "s", TEXT | produced_by("p", 0, number), str(number).encode()) for number in range(20)]
@@ -167,8 +169,8 @@ async def test_appends_of_a_producer_that_overtake_each_other(http: HttpStage) -
     assert (await get(http, "s")).text == "".join(map(str, range(20)))
 
 
-async def test_a_stream_expires_by_the_clock(http: HttpStage) -> None:
-    """Idle for its time it is gone with its topic; each read or write begins the time anew."""
+async def test_idle_stream_expires(http: HttpStage) -> None:
+    """It is deleted with its topic. Each read or write restarts the timer."""
     await put(http, "s", TEXT | {"Stream-TTL": "10"}, b"x")
     for _ in range(3):
         http.clock.ms += 9_000
@@ -179,8 +181,8 @@ async def test_a_stream_expires_by_the_clock(http: HttpStage) -> None:
     assert (await put(http, "s", TEXT)).status_code == 201
 
 
-async def test_a_topic_dropped_elsewhere_takes_its_stream_along(http: HttpStage) -> None:
-    """Another topic of its name is another stream, to be made first."""
+async def test_deleting_the_topic_deletes_the_stream(http: HttpStage) -> None:
+    """A new topic with the same name is not a stream until it is created as one."""
     await put(http, "s", TEXT | {"Stream-Closed": "true"}, b"x")
     await http.client.delete("/topics/s")
     assert (await get(http, "s")).status_code == 404
@@ -216,8 +218,8 @@ async def test_a_fork_has_its_own_records(http: HttpStage) -> None:
     assert page["records"][3]["headers"] == [{"name": "h", "value": "v"}]
 
 
-async def test_a_fork_of_what_is_left(http: HttpStage) -> None:
-    """Where retention has taken the beginning, the fork's offsets are still those of its source."""
+async def test_fork_of_a_trimmed_stream_keeps_its_offsets(http: HttpStage) -> None:
+    """Retention has deleted the start of the source."""
     await put(http, "s", JSON, b"[0,1,2,3,4,5]")
     await http.broker.trim(TopicPartition("s", 0), 4)
     assert (await get(http, "s")).json() == [4, 5]
@@ -233,16 +235,16 @@ async def test_a_fork_of_what_is_left(http: HttpStage) -> None:
     assert gone.status_code == 410
 
 
-async def test_a_page_cannot_act_in_the_brokers_name(http: HttpStage) -> None:
-    """A stream may be of any type, HTML too: what a browser makes of it runs no script of this origin."""
+async def test_html_in_a_stream_cannot_run_scripts(http: HttpStage) -> None:
+    """A stream may have any content type, but a browser runs no script from it in the broker's origin."""
     await put(http, "s", {"Content-Type": "text/html"}, b"<script>fetch('/topics')</script>")
     answer = await get(http, "s")
     assert answer.headers["content-type"] == "text/html"
     assert answer.headers["content-security-policy"] == "sandbox; default-src 'none'"
 
 
-async def test_the_table_is_written_anew_when_it_has_grown(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Appends that each change it do not make it grow for ever, and what is written anew is all there is."""
+async def test_stream_table_is_compacted(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Appends that change it do not make it grow forever, and the snapshot is complete."""
     monkeypatch.setattr(tables, "OFFSETS_LOG_SIZE_MIN", 2_000)
     await put(http, "s", TEXT)
     for number in range(200):
@@ -256,8 +258,8 @@ async def test_the_table_is_written_anew_when_it_has_grown(http: HttpStage, monk
     assert len((await get(again, "s")).text) == 201
 
 
-async def test_a_deletion_that_was_cut_off_is_finished(tmp_path: Path) -> None:
-    """A crash between the note that a stream is deleted and the end of its topic leaves nothing behind."""
+async def test_interrupted_deletion_is_finished(tmp_path: Path) -> None:
+    """A crash between marking a stream as deleted and deleting its topic leaves nothing behind."""
     async with http_stage(tmp_path / "data") as http:
         await put(http, "s", TEXT)
         await put(http, "fork", {"Stream-Forked-From": "/streams/s"})
@@ -268,8 +270,7 @@ async def test_a_deletion_that_was_cut_off_is_finished(tmp_path: Path) -> None:
         assert "s" not in {topic.name for topic in http.broker.topics}
 
 
-async def test_long_polls_end_with_what_they_wait_for(http: HttpStage) -> None:
-    """New records, the end of the stream, or its deletion: nobody waits for what will not come."""
+async def test_long_poll_ends_on_records_close_or_deletion(http: HttpStage) -> None:
     await put(http, "s", JSON)
     offset = (await http.client.head("/streams/s")).headers["stream-next-offset"]
     waiting = asyncio.create_task(get(http, "s", offset=offset, live="long-poll"))
@@ -290,7 +291,7 @@ async def test_long_polls_end_with_what_they_wait_for(http: HttpStage) -> None:
 
 
 async def test_events_carry_any_bytes(http: HttpStage) -> None:
-    """Types that are no text go as base64, which the head of the answer says."""
+    """Binary content types are sent as base64, which a response header announces."""
     await put(http, "s", {"Content-Type": "application/x-any", "Stream-Closed": "true"}, b"\x00\xff\r\n")
     answer = await get(http, "s", offset="-1", live="sse")
     assert answer.headers["stream-sse-data-encoding"] == "base64"

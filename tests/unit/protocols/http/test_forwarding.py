@@ -1,4 +1,4 @@
-"""Requests that another broker answers: whose they are, answers that grow, and clients and brokers that go."""
+"""Requests that are forwarded to another broker: their identity, streamed responses, and disconnects."""
 
 from __future__ import annotations
 
@@ -74,8 +74,8 @@ class Two:
         await response(request.scope, receive, send)
 
 
-async def test_who_asks_is_known_there_and_what_it_showed_is_not() -> None:
-    """The name, how it was proved and from where; path, parameters, heads and body as they came."""
+async def test_identity_is_forwarded_without_credentials() -> None:
+    """The other broker gets the user, login method and address, and the rest of the request unchanged."""
 
     async def tell(request: Request) -> Response:
         session, scope = session_of(request), request.scope
@@ -99,8 +99,8 @@ async def test_who_asks_is_known_there_and_what_it_showed_is_not() -> None:
     assert len(two.forwarded) == 0
 
 
-async def test_what_it_creates_is_audited_there(caplog: pytest.LogCaptureFixture) -> None:
-    """Under the name of the client, which the other broker knows only from the question."""
+async def test_forwarded_request_is_audited_by_the_other_broker(caplog: pytest.LogCaptureFixture) -> None:
+    """The entry names the original client."""
 
     async def create(request: Request) -> Response:
         request.app.state.context = SimpleNamespace(security=two.security)
@@ -116,8 +116,8 @@ async def test_what_it_creates_is_audited_there(caplog: pytest.LogCaptureFixture
     assert [(record.message, record.principal) for record in caplog.records] == [("topic.create", "User:ann")]  # type: ignore[attr-defined]
 
 
-async def test_an_answer_goes_on_as_it_grows() -> None:
-    """Each piece comes when it is there; one who reads nothing for a while holds the other broker up."""
+async def test_streamed_response_is_forwarded_piece_by_piece() -> None:
+    """A client that does not read applies backpressure to the other broker."""
     gate, sent = asyncio.Event(), [0]
 
     async def pieces() -> AsyncIterator[bytes]:
@@ -148,8 +148,8 @@ async def test_an_answer_goes_on_as_it_grows() -> None:
         await until(lambda: reading.ended)
 
 
-async def test_who_has_gone_is_answered_no_further(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client, before its answer has begun or behind that; or the broker that it asked, which ends in silence."""
+async def test_disconnect_ends_the_forwarded_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Either the client disconnects, before or during the response, or the forwarding broker goes silent."""
     stopped = asyncio.Event()
 
     async def hang(_: Request) -> Response:
@@ -195,7 +195,7 @@ async def test_who_has_gone_is_answered_no_further(monkeypatch: pytest.MonkeyPat
     assert client.body == b"first"
 
 
-async def test_a_login_that_ends_ends_the_answer() -> None:
+async def test_ending_a_login_ends_the_forwarded_response() -> None:
     """The broker that answers does not know the client's token or cookie."""
     gate = asyncio.Event()
 
@@ -214,8 +214,7 @@ async def test_a_login_that_ends_ends_the_answer() -> None:
     assert len(two.forwarded) == 0
 
 
-async def test_a_change_goes_its_way_when_its_sender_goes() -> None:
-    """What was begun is not cut off halfway."""
+async def test_forwarded_change_completes_after_a_disconnect() -> None:
     begun, over = asyncio.Event(), asyncio.Event()
 
     async def change(_: Request) -> Response:
@@ -231,8 +230,8 @@ async def test_a_change_goes_its_way_when_its_sender_goes() -> None:
     await asyncio.wait_for(over.wait(), 30)
 
 
-async def test_a_broker_that_does_not_have_it_goes_no_further() -> None:
-    """It says so, and nothing is done."""
+async def test_request_is_not_forwarded_twice() -> None:
+    """A broker that does not lead the stream says so, and does nothing."""
 
     async def never(_: Request) -> Response:
         raise AssertionError

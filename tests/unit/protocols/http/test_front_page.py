@@ -11,7 +11,7 @@ BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 
 
 async def test_a_browser_gets_the_console(http: HttpStage) -> None:
-    """It asks for the page each time, and the page may run and load only what this broker serves."""
+    """The page is revalidated each time, and may run and load only what this broker serves."""
     answer = await http.client.get("/", headers=BROWSER)
     assert (answer.status_code, answer.headers["content-type"]) == (200, "text/html; charset=utf-8")
     assert answer.headers["cache-control"] == "no-cache"
@@ -22,7 +22,7 @@ async def test_a_browser_gets_the_console(http: HttpStage) -> None:
 
 
 async def test_curl_gets_a_list_of_the_calls(http: HttpStage) -> None:
-    """With two of them to copy, for the address that was asked."""
+    """It includes two example commands, with the address that the client used."""
     answer = await http.client.get("/")
     assert answer.headers["content-type"].startswith("text/plain")
     assert re.search(r"^POST +/topics/\{topic\}/records ", answer.text, re.MULTILINE)
@@ -30,8 +30,8 @@ async def test_curl_gets_a_list_of_the_calls(http: HttpStage) -> None:
     assert "Accept" in answer.headers["vary"]
 
 
-async def test_assets_are_kept_for_ever(http: HttpStage) -> None:
-    """Their names change with their content; they go compressed to whoever takes that."""
+async def test_assets_are_cached_forever(http: HttpStage) -> None:
+    """Their names change with their content. They are compressed if the client accepts that."""
     page = (await http.client.get("/", headers=BROWSER)).text
     paths = re.findall(r'"(/console/assets/[\w.-]+)"', page)
     assert {path.rpartition(".")[2] for path in paths} == {"js", "css", "svg"}

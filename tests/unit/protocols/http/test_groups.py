@@ -1,4 +1,4 @@
-"""Groups over HTTP: what they have committed, how far they are behind, and moving them; on the real broker."""
+"""Groups over HTTP on the real broker: their offsets and lag, and resetting them."""
 
 from __future__ import annotations
 
@@ -98,8 +98,8 @@ async def test_groups_are_listed_by_a_topic_that_they_read(http: HttpStage) -> N
     ]  # fmt: skip
 
 
-async def test_what_is_not_kept_any_more_is_no_lag(http: HttpStage) -> None:
-    """A group that stands before the log's start is behind by what it can still read."""
+async def test_deleted_records_do_not_count_as_lag(http: HttpStage) -> None:
+    """The lag of a group whose offset is before the log's start is what it can still read."""
     await produced(http, "orders", 10)
     await http.client.put("/groups/g/offsets", json={"offsets": [at(0, 2)]})
     await http.broker.broker.trim(TopicPartition("orders", 0), 7)
@@ -107,8 +107,8 @@ async def test_what_is_not_kept_any_more_is_no_lag(http: HttpStage) -> None:
     assert (offset["log_start_offset"], offset["lag"]) == (7, 3)
 
 
-async def test_a_group_is_described_with_who_reads_what(http: HttpStage) -> None:
-    """Partitions that a member reads are there before anything was committed for them, then with their offset."""
+async def test_group_description_has_the_partitions_of_members(http: HttpStage) -> None:
+    """A partition that a member reads is listed even before it has a committed offset."""
     await produced(http, "orders", 3, partitions=2)
     await joined(http, "app", "orders")
     group = (await http.client.get("/groups/app")).json()
@@ -158,8 +158,8 @@ async def test_while_it_has_members_a_group_cannot_be_moved(http: HttpStage) -> 
         ("2123-01-01T00:00Z", 10),
     ],
 )
-async def test_a_reset_takes_all_that_reading_takes(http: HttpStage, to: str | int, offset: int) -> None:
-    """A number beyond the end means the end; the answer says from where to where."""
+async def test_reset_accepts_the_same_positions_as_reading(http: HttpStage, to: str | int, offset: int) -> None:
+    """An offset beyond the end means the end. The response has the old and the new offset."""
     await produced(http, "orders", 10)
     await http.client.put("/groups/g/offsets", json={"offsets": [at(0, 5)]})
     answer = await http.client.post("/groups/g/reset", json={"topic": "orders", "to": to})
@@ -168,7 +168,7 @@ async def test_a_reset_takes_all_that_reading_takes(http: HttpStage, to: str | i
 
 
 async def test_a_dry_run_moves_nothing(http: HttpStage) -> None:
-    """It answers what a reset would."""
+    """It returns what a reset would return."""
     await produced(http, "orders", 4, partitions=2)
     await http.client.put("/groups/g/offsets", json={"offsets": [at(0, 1)]})
     body = {"topic": "orders", "to": "latest", "dry_run": True}
@@ -179,8 +179,7 @@ async def test_a_dry_run_moves_nothing(http: HttpStage) -> None:
     assert await committed(http, "g") == [("orders", 0, 1)]
 
 
-async def test_one_partition_is_reset_and_one_topic_forgotten(http: HttpStage) -> None:
-    """Others stay as they are."""
+async def test_resetting_or_deleting_some_offsets_keeps_the_others(http: HttpStage) -> None:
     await produced(http, "orders", 4, partitions=2)
     await produced(http, "bills", 4)
     body = {
@@ -216,18 +215,17 @@ async def test_one_partition_is_reset_and_one_topic_forgotten(http: HttpStage) -
         ("GET", "/groups?limit=0", None, 400, "INVALID_INPUT", "limit"),
     ],
 )  # fmt: skip
-async def test_what_is_wrong_is_named(
+async def test_problem_names_the_invalid_input(
     http: HttpStage, method: str, path: str, body: Any, status: int, code: str, field: str
 ) -> None:
-    """The problem says which input it is."""
     await produced(http, "orders", 1)
     await http.client.put("/groups/g/offsets", json={"offsets": [at(0, 1)]})
     answer = await http.client.request(method, path, json=body)
     assert (answer.status_code, answer.json()["code"], answer.json().get("field")) == (status, code, field), answer.text
 
 
-async def test_groups_come_page_by_page(http: HttpStage) -> None:
-    """`next` leads on, `search` takes a part of the name in any letter case."""
+async def test_groups_are_paginated(http: HttpStage) -> None:
+    """`next` is the cursor for the next page, and `search` is a case-insensitive substring."""
     await produced(http, "orders", 1)
     for name in ("a1", "a2", "A3", "b"):
         await http.client.put(f"/groups/{name}/offsets", json={"offsets": [at(0, 0)]})
@@ -246,8 +244,8 @@ def assignment(*topics: tuple[bytes, list[int]]) -> bytes:
     return struct.pack(">hi", 0, len(topics)) + b"".join(parts) + b"\xff\xff\xff\xff"
 
 
-def test_an_assignment_is_read_and_nonsense_is_none() -> None:
-    """Cut off anywhere, or with lengths that are not there, it names no partition and raises nothing."""
+def test_malformed_assignment_has_no_partitions() -> None:
+    """An assignment that is truncated or has wrong lengths raises no error."""
     whole = assignment((b"orders", [0, 2]), (b"bills", [1]))
     assert assigned_partitions(whole) == [("orders", 0), ("orders", 2), ("bills", 1)]
     for size in range(len(whole) - 4):
@@ -256,8 +254,8 @@ def test_an_assignment_is_read_and_nonsense_is_none() -> None:
         assert assigned_partitions(nonsense) == []
 
 
-async def test_large_groups_let_others_have_their_turn(http: HttpStage) -> None:
-    """A group with many offsets, and a topic with as many partitions, are described in parts, not in one go."""
+async def test_large_groups_do_not_block_the_event_loop(http: HttpStage) -> None:
+    """A group with many offsets, and a topic with as many partitions, are described in several steps."""
 
     async def turns_during(path: str) -> int:
         asked = asyncio.ensure_future(http.client.get(path))

@@ -1,4 +1,4 @@
-"""Who may ask: DNS rebinding, requests that pages of other sites make, and those that may."""
+"""The checks of Host and Origin: DNS rebinding, cross-site requests, and allowed origins."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ TOPIC = {"name": "orders"}
         "a.localhost",
     ],
 )
-async def test_addresses_and_names_that_only_we_give_are_hosts(http: HttpStage, host: str) -> None:
-    """Whoever else gives a name to the broker needs a dot in it."""
+async def test_ip_addresses_and_names_without_a_dot_are_accepted(http: HttpStage, host: str) -> None:
+    """An attacker's domain name always contains a dot."""
     assert (await http.client.get("/topics", headers={"host": host})).status_code == 200
 
 
@@ -38,8 +38,8 @@ async def test_addresses_and_names_that_only_we_give_are_hosts(http: HttpStage, 
     "host",
     ["evil.example", "evil.example:8080", "127.0.0.1.evil.example", "localhost.evil.example", "1.2.3"],
 )
-async def test_a_name_that_somebody_pointed_at_the_broker_is_refused(http: HttpStage, host: str) -> None:
-    """DNS rebinding: the page is of that name, so that its origin is no help."""
+async def test_dns_rebinding_is_refused(http: HttpStage, host: str) -> None:
+    """The page's origin has the same name as the Host, so checking the origin does not help."""
     headers = {"host": host, "origin": f"http://{host}"}
     answer = await http.client.post("/topics", json=TOPIC, headers=headers)
     assert (answer.status_code, answer.json()["code"]) == (421, "HOST_NOT_ALLOWED")
@@ -47,7 +47,7 @@ async def test_a_name_that_somebody_pointed_at_the_broker_is_refused(http: HttpS
 
 
 async def test_names_may_be_allowed(tmp_path: Path) -> None:
-    """By the setting, in any letter case; others stay refused."""
+    """The setting lists them, in any letter case. Other names are still refused."""
     async with http_stage(tmp_path, http_allowed_hosts=("Broker.Example",)) as http:
         assert (await http.client.get("/topics", headers={"host": "broker.example:80"})).status_code == 200
         assert (await http.client.get("/topics", headers={"host": "x.broker.example"})).status_code == 421
@@ -100,13 +100,13 @@ async def test_a_page_of_another_site_reads_nothing(http: HttpStage) -> None:
 
 
 async def test_the_brokers_own_pages_may_do_everything(http: HttpStage) -> None:
-    """Through a proxy that adds TLS, too: the scheme of the page may differ."""
+    """This also holds behind a proxy that adds TLS, where the page has another scheme."""
     headers = {"origin": "https://localhost", "sec-fetch-site": "same-origin"}
     assert (await http.client.post("/topics", json=TOPIC, headers=headers)).status_code == 201
 
 
 async def test_origins_that_are_allowed_may_do_everything(tmp_path: Path) -> None:
-    """They ask first, and are told what they may send and see; caches learn that answers differ by origin."""
+    """The preflight response lists what they may send and read, and responses vary by origin."""
     async with http_stage(tmp_path, http_allowed_origins=("https://App.example/",)) as http:
         origin = {"origin": "https://app.example", "sec-fetch-site": "cross-site"}
         asked = {"access-control-request-method": "PUT", "access-control-request-headers": "content-type,x-mine"}
@@ -127,8 +127,7 @@ async def test_origins_that_are_allowed_may_do_everything(tmp_path: Path) -> Non
         assert (await http.client.post("/topics", json=TOPIC, headers={"origin": "null"})).status_code == 403
 
 
-async def test_what_is_reflected_is_only_what_can_be(tmp_path: Path) -> None:
-    """Bytes that no header of an answer may have are not taken over from one of the request."""
+async def test_invalid_bytes_are_not_reflected_in_headers(tmp_path: Path) -> None:
     async with http_stage(tmp_path, http_allowed_origins=("*",)) as http:
         for odd in (b"x\xffy", b"a,\tb", b"a" * 100 + b";b"):
             headers: list[tuple[Any, Any]] = [
@@ -153,8 +152,8 @@ async def test_what_is_reflected_is_only_what_can_be(tmp_path: Path) -> None:
         ({"host": "evil.example"}, False),
     ],
 )
-async def test_a_websocket_is_opened_by_our_own_pages_alone(headers: dict[str, str], opened: bool) -> None:
-    """Browsers let any page open one: the server has to look at its origin."""
+async def test_websocket_from_another_origin_is_refused(headers: dict[str, str], opened: bool) -> None:
+    """Browsers let any page open one, so the server has to check the origin."""
     sent: list[Any] = []
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
@@ -175,8 +174,8 @@ async def test_a_websocket_is_opened_by_our_own_pages_alone(headers: dict[str, s
         }
 
 
-async def test_what_is_no_request_passes(tmp_path: Path) -> None:
-    """The guard looks at requests only."""
+async def test_other_asgi_events_pass_through(tmp_path: Path) -> None:
+    """The guard checks only requests."""
     seen: list[Any] = []
 
     async def app(scope: Any, receive: Any, send: Any) -> None:

@@ -77,7 +77,7 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> Reads:
 
 
 @POLICIES
-async def test_the_latest_of_all_partitions_counts(http: HttpStage, policy: str) -> None:
+async def test_lookup_returns_the_newest_record_of_all_partitions(http: HttpStage, policy: str) -> None:
     """Clients that hash keys differently take turns, and each lookup returns the last value."""
     await create(http, policy, 5)
     for number, place in enumerate([crc32, murmur2, crc32, lambda key: len(key) % 5, murmur2]):
@@ -97,8 +97,8 @@ async def test_keys_are_placed_as_the_others_were(http: HttpStage, policy: str, 
     assert await put(http, keys, "new") == [place(key) for key in keys]
 
 
-async def test_without_a_sign_of_crc32_it_is_murmur2(http: HttpStage) -> None:
-    """Partitions that a producer chose by itself are no such sign."""
+async def test_partitioner_defaults_to_murmur2(http: HttpStage) -> None:
+    """Partitions that a producer chose explicitly are no evidence for crc32."""
     await create(http, "delete", 5)
     assert await put(http, KEYS[:1], "a") == [murmur2(KEYS[0])]
     await put(http, [f"other-{number}" for number in range(100)], "a", lambda key: int(key[6:]) % 5)
@@ -154,8 +154,8 @@ async def test_emptied_and_recreated_topics(http: HttpStage, policy: str) -> Non
     assert [await get(http, key) for key in "abc"] == ["3", "NO_RECORD", "3"]
 
 
-async def test_memory_is_limited(http: HttpStage, monkeypatch: pytest.MonkeyPatch, reads: Reads) -> None:
-    """What does not fit is scanned. An index in use keeps its memory; an idle one gives way."""
+async def test_key_index_memory_is_limited(http: HttpStage, monkeypatch: pytest.MonkeyPatch, reads: Reads) -> None:
+    """Keys that do not fit are found by scanning. An idle index is evicted before one that is in use."""
     size_max = 600_000
     monkeypatch.setattr(key_index, "KEY_INDEXES_SIZE_MAX", size_max)
     for name in "tu":

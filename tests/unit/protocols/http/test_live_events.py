@@ -1,4 +1,4 @@
-"""Events as bytes: framed once for all, whatever is in them."""
+"""The encoding of live events, which is done once for all subscribers."""
 
 from __future__ import annotations
 
@@ -48,16 +48,16 @@ def test_records_are_events_with_their_position() -> None:
 
 
 @pytest.mark.parametrize("values", ["text", "json"])
-def test_a_record_cannot_speak_as_the_stream(values: str) -> None:
-    """Line ends in a value stay in it: no event can be smuggled in, be it as text or as JSON over several lines."""
+def test_record_cannot_inject_events(values: str) -> None:
+    """Newlines in a value are escaped, both in text and in JSON that spans several lines."""
     value = NASTY if values == "text" else '{\n"a": [1,\r\n\n 2]\r}'
     (event,) = events_of(unchunked(SERVER_SENT_EVENTS.records([record(1, value.encode(), values)], ("", ""))))
     assert event.id == "1"
     assert event.data["value"] == (NASTY if values == "text" else {"a": [1, 2]})
 
 
-def test_the_beginning_only_sets_the_id() -> None:
-    """An EventSource that loses its connection before the first record goes on from where it began."""
+def test_first_event_only_sets_the_id() -> None:
+    """An EventSource that is disconnected before the first record resumes from where it started."""
     begin = unchunked(SERVER_SENT_EVENTS.begin("41", 0))
     assert events_of(begin) == []
     assert b"\nid: 41\n" in begin
@@ -65,8 +65,8 @@ def test_the_beginning_only_sets_the_id() -> None:
     assert unchunked(SERVER_SENT_EVENTS.begin("41", 7)) == begin + b"id: 41@7\n\n"
 
 
-def test_what_else_is_said_has_a_name() -> None:
-    """Skipped records, problems, and a comment against silence."""
+def test_other_events_have_names() -> None:
+    """These are skipped records and problems. A comment serves as the keep-alive."""
     (skipped,) = events_of(unchunked(SERVER_SENT_EVENTS.skipped(3, "9")))
     assert skipped == ("9", "skipped", {"count": 3})
     (problem,) = events_of(unchunked(SERVER_SENT_EVENTS.problem(problem_of(InvalidInput("no", "x")))))
@@ -76,15 +76,15 @@ def test_what_else_is_said_has_a_name() -> None:
 
 @pytest.mark.parametrize("size", [0, 10, 60_000, 70_000])
 def test_websockets_get_a_text_frame_each(size: int) -> None:
-    """Whatever its length, by the eyes of a client's library."""
+    """A client library parses the frames, for any length."""
     frames = frames_of(SOCKET_MESSAGES.records([record(7, b"x" * size), record(8)], ("", "")))
     assert [(frame.opcode, frame.fin) for frame in frames] == [(Opcode.TEXT, True)] * 2
     message = json.loads(bytes(frames[0].data))
     assert (message["type"], message["position"], message["record"]["value"]) == ("record", "7", "x" * size)
 
 
-def test_an_answer_names_its_question() -> None:
-    """The id of a message comes back as it was written, be it no number at all."""
+def test_response_repeats_the_message_id() -> None:
+    """The id comes back unchanged, even if it is not a number."""
     answer = json.loads(problem_message(problem_of(InvalidInput("no")), msgspec.Raw(b'{"a": 1}')))
     assert (answer["type"], answer["id"], answer["code"]) == ("problem", {"a": 1}, "INVALID_INPUT")
     assert "id" not in json.loads(problem_message(problem_of(InvalidInput("no"))))

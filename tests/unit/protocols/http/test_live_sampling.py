@@ -1,4 +1,4 @@
-"""Which records are sent when not all are wanted."""
+"""Sampling: which records a subscriber with a rate limit gets."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 from logmq.protocols.http.live.reader import Sampler
 
 
-def test_all_are_chosen_while_there_are_few() -> None:
-    """Below the rate nothing is left out, and a burst after a silence is no reason to."""
+def test_nothing_is_skipped_below_the_rate() -> None:
+    """This includes a burst after a pause."""
     sampler = Sampler(50, 0.0)
     for tenth in range(100):
         assert len(sampler.choose(4, tenth / 10)) == 4
@@ -18,22 +18,22 @@ def test_all_are_chosen_while_there_are_few() -> None:
     assert list(sampler.choose(40, 30.0)) == list(range(40))
 
 
-def test_what_is_chosen_lies_evenly() -> None:
-    """Of a thousand at once every twentieth, the last one too."""
+def test_sample_is_evenly_spaced() -> None:
+    """Of a thousand records at once, every twentieth is chosen, including the last."""
     chosen = Sampler(50, 0.0).choose(1000, 0.1)
     assert list(chosen) == list(range(19, 1000, 20))
 
 
 def test_a_steady_flood_is_thinned_at_an_even_pace() -> None:
-    """Once the first second is over, each eighth of a second brings an eighth of what a second may."""
+    """After the first second, each eighth of a second gets an eighth of the rate."""
     sampler = Sampler(48, 0.0)
     counts = [len(sampler.choose(1000, eighth / 8)) for eighth in range(1, 41)]
     assert counts[16:] == [6] * 24
 
 
 @pytest.mark.parametrize("rate_max", [1, 3, 50, 10_000])
-def test_no_second_has_more_than_it_may(rate_max: int) -> None:
-    """Whatever comes whenever: within any second no more than `rate_max` are chosen, and some are."""
+def test_rate_is_never_exceeded(rate_max: int) -> None:
+    """For any timing of records, at most `rate_max` are chosen in any second, but always some."""
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     source, sampler, now_s = random.Random(seed), Sampler(rate_max, 0.0), 0.0

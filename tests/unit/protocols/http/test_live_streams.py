@@ -36,8 +36,8 @@ def texts(*numbers: int) -> list[str]:
 
 
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
-async def test_what_was_and_what_comes(http: HttpStage, hub: Hub, format: Format) -> None:
-    """A subscriber reads on its own until it is at the end, and gets what is new there: all of it, once, in order."""
+async def test_subscriber_gets_stored_and_new_records(http: HttpStage, hub: Hub, format: Format) -> None:
+    """It catches up by itself, and then follows the end. Each record arrives once, in order."""
     await http.broker.topics.create("t", format=format)
     await put(http, "t", *range(1000))
     async with subscribed(http, hub, "t") as (output, _):
@@ -47,7 +47,7 @@ async def test_what_was_and_what_comes(http: HttpStage, hub: Hub, format: Format
     assert output.values == texts(*range(1100))
 
 
-async def test_the_same_bytes_for_all(http: HttpStage, hub: Hub) -> None:
+async def test_records_are_formatted_once_for_all_subscribers(http: HttpStage, hub: Hub) -> None:
     """At the end of the topic records are read and formatted once: all subscribers are handed the same object."""
     await put(http, "t", 0)
     async with AsyncExitStack() as stack:
@@ -62,7 +62,7 @@ async def test_the_same_bytes_for_all(http: HttpStage, hub: Hub) -> None:
     assert len(hub) == 0
 
 
-async def test_who_comes_while_much_goes_on(http: HttpStage, hub: Hub) -> None:
+async def test_subscribers_join_a_growing_topic(http: HttpStage, hub: Hub) -> None:
     """Subscribers join from anywhere at any time while the topic grows, and none misses or repeats a record."""
     await put(http, "t", *range(200))
     async with AsyncExitStack() as stack:
@@ -78,7 +78,7 @@ async def test_who_comes_while_much_goes_on(http: HttpStage, hub: Hub) -> None:
 
 
 async def test_a_reconnect_loses_and_repeats_nothing(http: HttpStage, hub: Hub) -> None:
-    """In several partitions at once: the id of the last event leads to exactly what came behind it."""
+    """Resuming from the last event id returns exactly the later records, in several partitions."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     for number in range(30):
         await put(http, "t", number, partition=number % 3)
@@ -92,7 +92,7 @@ async def test_a_reconnect_loses_and_repeats_nothing(http: HttpStage, hub: Hub) 
 
 
 async def test_latest_begins_at_the_end_and_says_where(http: HttpStage, hub: Hub) -> None:
-    """A client that lost the connection before anything came has an id to go on from all the same."""
+    """A client that is disconnected before the first record still has an id to resume from."""
     await put(http, "t", 0, 1)
     async with subscribed(http, hub, "t", offset="latest") as (output, _):
         await asyncio.sleep(0.02)
@@ -104,8 +104,8 @@ async def test_latest_begins_at_the_end_and_says_where(http: HttpStage, hub: Hub
     assert output.values == ["2"]
 
 
-async def test_beyond_the_end_is_waited_for(http: HttpStage, hub: Hub) -> None:
-    """Who wants offset 5 of three records gets it once it is there; the others' feed does not mind."""
+async def test_offset_beyond_the_end_is_waited_for(http: HttpStage, hub: Hub) -> None:
+    """A subscriber that starts at offset 5 of three records gets that record when it arrives. Others are unaffected."""
     await put(http, "t", 0, 1, 2)
     async with subscribed(http, hub, "t") as (other, _), subscribed(http, hub, "t", offset="5") as (output, _):
         await other.holds(3)
@@ -117,8 +117,8 @@ async def test_beyond_the_end_is_waited_for(http: HttpStage, hub: Hub) -> None:
     assert other.values == texts(*range(5), *other.values[5:])
 
 
-async def test_what_is_sent_and_skipped_is_what_was_produced(http: HttpStage, hub: Hub) -> None:
-    """A sampled subscriber knows how much it does not see, to the record."""
+async def test_sent_and_skipped_records_add_up(http: HttpStage, hub: Hub) -> None:
+    """A sampled subscriber is told exactly how many records it missed."""
     await put(http, "t", *range(5000))
     async with subscribed(http, hub, "t", rate_max=10) as (output, _):
         for start in range(5000, 7000, 100):
@@ -134,10 +134,10 @@ async def test_what_is_sent_and_skipped_is_what_was_produced(http: HttpStage, hu
         assert output.events[-1].id == "6999"
 
 
-async def test_who_does_not_read_is_dropped_and_nobody_else(
+async def test_only_the_subscriber_that_does_not_read_is_dropped(
     http: HttpStage, hub: Hub, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """At the cap: with one line in the log, and counted."""
+    """This happens at the buffer limit, and is logged and counted."""
     await put(http, "t", 0)
     async with subscribed(http, hub, "t") as (good, kept), subscribed(http, hub, "t") as (bad, dropped):
         await good.holds(1)
@@ -155,8 +155,8 @@ async def test_who_does_not_read_is_dropped_and_nobody_else(
     assert http.context.broker.metrics.http["GET /topics/{topic}/stream"].errors == {"TOO_SLOW": 1}
 
 
-async def test_who_takes_nothing_of_what_is_stored_is_dropped(http: HttpStage, hub: Hub) -> None:
-    """One that is behind is not pushed: when its time is over, it is dropped with little waiting for it."""
+async def test_stalled_subscriber_is_dropped_while_catching_up(http: HttpStage, hub: Hub) -> None:
+    """Little is buffered for it, and it is dropped after the timeout."""
     await put(http, "t", *range(100))
     async with subscribed(http, hub, "t", offset="latest") as (output, subscription):
         await asyncio.sleep(0)
@@ -168,7 +168,7 @@ async def test_who_takes_nothing_of_what_is_stored_is_dropped(http: HttpStage, h
 
 
 async def test_a_dropped_topic_ends_the_stream_with_a_problem(http: HttpStage, hub: Hub) -> None:
-    """Even if another of its name is there at once: its records are none of this stream's."""
+    """This holds even if a topic with the same name is created at once."""
     await put(http, "t", 0)
     async with subscribed(http, hub, "t") as (output, subscription):
         await output.holds(1)
@@ -179,16 +179,16 @@ async def test_a_dropped_topic_ends_the_stream_with_a_problem(http: HttpStage, h
     assert (output.events[-1].name, output.events[-1].data["code"]) == ("problem", "UNKNOWN_TOPIC")
 
 
-async def test_a_position_of_another_life_begins_at_the_start(http: HttpStage, hub: Hub) -> None:
-    """The topic was dropped and made anew between two connections: what is in it now is read from its start."""
+async def test_position_in_a_deleted_topic_restarts_from_the_beginning(http: HttpStage, hub: Hub) -> None:
+    """The topic was deleted and created again between two connections."""
     await put(http, "t", 7, 8)
     async with subscribed(http, hub, "t", after="41") as (output, _):
         await output.holds(2)
     assert output.values == ["7", "8"]
 
 
-async def test_a_damaged_range_is_said_and_passed(http: HttpStage, hub: Hub) -> None:
-    """One problem, and the stream goes on behind the damage."""
+async def test_damaged_range_is_reported_and_skipped(http: HttpStage, hub: Hub) -> None:
+    """The stream has one problem event, and continues after the damage."""
     await put(http, "t", *range(10))
     sound = http.broker.broker.records.read_nowait
 
@@ -207,8 +207,8 @@ async def test_a_damaged_range_is_said_and_passed(http: HttpStage, hub: Hub) -> 
     assert [event.data["code"] for event in output.events if event.name == "problem"] == ["DAMAGED"]
 
 
-async def test_who_is_overtaken_by_retention_is_told(http: HttpStage, hub: Hub) -> None:
-    """Records that are gone are a problem event, not the end."""
+async def test_records_deleted_by_retention_are_reported(http: HttpStage, hub: Hub) -> None:
+    """The stream has a problem event, and continues."""
     await put(http, "t", *range(10))
     await http.broker.trim(TopicPartition("t", 0), 6)
     async with subscribed(http, hub, "t", after="2") as (output, _):
@@ -223,7 +223,7 @@ async def test_who_is_overtaken_by_retention_is_told(http: HttpStage, hub: Hub) 
 async def test_partitions_that_come_later_are_followed(
     http: HttpStage, hub: Hub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """From their first record on, and an id from before leads to them too."""
+    """They are read from their first record, also when resuming from an older id."""
     monkeypatch.setattr(hub_module, "LIVE_CHECK_INTERVAL_S", 0.01)
     await put(http, "t", 0)
     async with subscribed(http, hub, "t") as (output, _):
@@ -239,8 +239,8 @@ async def test_partitions_that_come_later_are_followed(
     assert sorted(again.values) == ["1", "2"]
 
 
-async def test_silence_is_broken(http: HttpStage, hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A comment, so that nothing in between closes the connection; it says nothing to EventSource."""
+async def test_idle_stream_gets_keep_alives(http: HttpStage, hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are comments, which keep proxies from closing the connection and which an EventSource ignores."""
     monkeypatch.setattr(hub_module, "LIVE_CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(hub_module, "LIVE_KEEP_ALIVE_S", 0.02)
     await put(http, "t", 0)
@@ -251,7 +251,7 @@ async def test_silence_is_broken(http: HttpStage, hub: Hub, monkeypatch: pytest.
 
 
 async def test_too_many_partitions_for_one_stream(http: HttpStage, hub: Hub) -> None:
-    """One of them can be followed."""
+    """A single partition of such a topic can still be followed."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=101)
     with pytest.raises(InvalidInput, match="100 at most"):
         async with subscribed(http, hub, "t"):
@@ -262,7 +262,7 @@ async def test_too_many_partitions_for_one_stream(http: HttpStage, hub: Hub) -> 
 
 
 async def test_a_sampled_stream_keeps_up(http: HttpStage, hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Much at once is read at once, in few pieces that each say what they leave out: the stream never ages."""
+    """A large burst is read in a few steps, each of which reports what it skipped, so the stream stays current."""
     monkeypatch.setattr(hub_module, "LIVE_SAMPLED_PAUSE_S", 0.5)
     await put(http, "t", 0)
     async with subscribed(http, hub, "t", offset="latest", rate_max=5) as (output, _):

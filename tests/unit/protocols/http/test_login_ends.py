@@ -1,4 +1,4 @@
-"""What was begun with a login of the console or a token does not outlive it."""
+"""Long-running requests end when the console login or the token that started them ends."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ ENDS = [
 
 @pytest.mark.parametrize(("begin", "finish"), ENDS)
 async def test_a_live_stream_ends(http: HttpStage, begin: Begin, finish: Finish) -> None:
-    """Told why, at the next look; until then a look changes nothing, and what comes later is not sent."""
+    """It ends with a problem at the next check of the login, and later records are not sent."""
     headers, context = await begin(http), http.context
     client = request("/topics/orders/stream", "", headers)
     session = context.security.session("http", "127.0.0.1")
@@ -134,7 +134,7 @@ async def test_a_live_stream_ends(http: HttpStage, begin: Begin, finish: Finish)
 @pytest.mark.parametrize(("begin", "finish"), [(cookie, log_out), (token, revoke)])
 @pytest.mark.parametrize("live", ["long-poll", "sse"])
 async def test_a_durable_stream_ends(http: HttpStage, begin: Begin, finish: Finish, live: str) -> None:
-    """Who waits for more is told at once."""
+    """A reader that is waiting for more data is told at once."""
     headers, context = await begin(http), http.context
     client = request("/streams/events", f"offset=now&live={live}", headers)
     async with running(client, make_app(context)) as task:
@@ -170,7 +170,7 @@ async def test_a_search_ends(http: HttpStage) -> None:
 
 
 async def test_an_upload_ends(http: HttpStage) -> None:
-    """What was stored before stays, and the answer says how much that is."""
+    """The records stored so far stay, and the response says how many they are."""
     headers, context = await token(http), http.context
     kind = {"content-type": "application/x-ndjson"}
     client = Client("POST", "/topics/orders/records", headers={**headers, **kind})

@@ -1,4 +1,4 @@
-"""The documentation that the broker gives of itself: complete, true to the types, and harmless as a page."""
+"""The broker's own API documentation is complete, matches the types, and is safe to show in a browser."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def test_each_call_is_described(route: ApiRoute) -> None:
     assert "default" in call["responses"]
 
 
-def test_all_references_lead_somewhere() -> None:
-    """And no two calls have the same name."""
+def test_all_references_resolve() -> None:
+    """Operation ids are unique too."""
     for node in nodes(DOCUMENT):
         if "$ref" in node:
             _, _, kind, name = node["$ref"].split("/")
@@ -61,14 +61,14 @@ def test_all_references_lead_somewhere() -> None:
     assert len(names) == len(set(names)) == len(API_ROUTES)
 
 
-def test_all_whole_numbers_are_wide() -> None:
+def test_all_integers_are_int64() -> None:
     """Offsets and times do not fit into 32 bits."""
     assert {node.get("format") for node in nodes(DOCUMENT) if node.get("type") == "integer"} == {"int64"}
 
 
 @pytest.mark.parametrize("route", CALLS)
-def test_examples_are_of_the_types_that_they_stand_for(route: ApiRoute) -> None:
-    """What is sent is what the call takes; what is answered is what it gives, no field more or less."""
+def test_examples_match_their_types(route: ApiRoute) -> None:
+    """Requests are valid, and responses have exactly the fields of their type."""
     example = EXAMPLES.get((route.call.method, route.call.path))
     if example is None:
         return
@@ -82,8 +82,7 @@ def test_examples_are_of_the_types_that_they_stand_for(route: ApiRoute) -> None:
         assert json.loads(msgspec.json.encode(answer)) == example.answer
 
 
-def test_all_examples_are_of_calls() -> None:
-    """None stays behind when its call is gone."""
+def test_every_example_belongs_to_a_call() -> None:
     assert set(EXAMPLES) <= {(each.call.method, each.call.path) for each in API_ROUTES}
 
 
@@ -114,8 +113,8 @@ class Page(HTMLParser):
         assert self.open.pop() == tag
 
 
-def test_the_page_shows_every_call_and_nothing_of_other_hosts() -> None:
-    """No script, no inline style, no link that leads away or nowhere."""
+def test_page_shows_every_call_and_loads_nothing_external() -> None:
+    """It has no script, no inline style, and no external or broken link."""
     page = Page(manual_of(DOCUMENT))
     assert page.open == []
     assert not page.tags & {"script", "style", "img", "iframe", "form", "object"}
@@ -128,16 +127,14 @@ def test_the_page_shows_every_call_and_nothing_of_other_hosts() -> None:
     assert {call["operationId"] for methods in DOCUMENT["paths"].values() for call in methods.values()} <= set(page.ids)
 
 
-def test_what_descriptions_say_is_no_markup() -> None:
-    """Wherever a text comes from."""
+def test_descriptions_are_html_escaped() -> None:
     evil = "<script>alert(1)</script>`<b>`"
     hostile = json.loads(json.dumps(DOCUMENT).replace("Create a topic", evil).replace("the name of the topic", evil))
     assert "<script" not in manual_of(hostile)
     assert "<b>" not in manual_of(hostile)
 
 
-def test_a_curl_line_can_be_typed_as_it_is() -> None:
-    """Quoted for the shell."""
+def test_curl_examples_are_quoted_for_the_shell() -> None:
     line = curl_line(DOCUMENT, "PUT", "/groups/{group}/offsets")
     assert line == (
         "curl --request PUT http://broker.invalid/groups/billing/offsets --header 'Content-Type: application/json'"
@@ -145,8 +142,8 @@ def test_a_curl_line_can_be_typed_as_it_is() -> None:
     )
 
 
-async def test_documents_are_given_with_a_strict_policy_and_once(http: HttpStage) -> None:
-    """A client that has them already is told so."""
+async def test_documents_have_a_strict_policy_and_an_etag(http: HttpStage) -> None:
+    """A client that already has them gets 304."""
     for path, kind in (
         ("/openapi.json", "application/json"),
         ("/docs", "text/html; charset=utf-8"),

@@ -20,8 +20,8 @@ def values(answer: dict[str, Any]) -> list[Any]:
     return [record["value"] for record in answer["records"]]
 
 
-async def test_lines_of_any_number(http: HttpStage) -> None:
-    """Line ends of both kinds, empty lines, no line end behind the last; the answer says where they went."""
+async def test_stores_any_number_of_lines(http: HttpStage) -> None:
+    """LF and CRLF, empty lines and a missing final newline are accepted. The response has the offsets."""
     answer = await http.post("t", b'{"value": 1}\r\n\n{"value": "two"}\n  \n{"value": null, "key": "k"}', headers=LINES)
     assert answer.json() == {
         "count": 3,
@@ -60,8 +60,8 @@ async def test_the_value_may_be_base64_by_itself(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("piece_size", [1, 7, 1000])
-async def test_lines_however_they_are_cut(http: HttpStage, piece_size: int) -> None:
-    """Pieces of a body need not end where lines do, nor where characters do."""
+async def test_body_may_be_split_anywhere(http: HttpStage, piece_size: int) -> None:
+    """A chunk may end inside a line or inside a character."""
     body = "".join(f'{{"value": "{n} ü😀"}}\n' for n in range(50)).encode()
     client = Client("POST", "/topics/t/records", headers=LINES)
     for start in range(0, len(body), piece_size):
@@ -130,7 +130,7 @@ async def test_a_slice_is_read_while_one_is_committed(http: HttpStage, monkeypat
     ],
 )
 async def test_a_wrong_line_ends_the_request(http: HttpStage, line: bytes, field: str) -> None:
-    """What came before its slice is stored, and the problem says how much that is; what follows is not looked at."""
+    """Earlier slices are stored, and the problem says how many records they had. The rest is not read."""
     client = Client("POST", "/topics/t/records", headers=LINES)
     async with running(client, make_app(http.context)) as task:
         client.send(b'{"value": 0}\n{"value": 1}\n')
@@ -144,8 +144,8 @@ async def test_a_wrong_line_ends_the_request(http: HttpStage, line: bytes, field
     assert values(await http.read("t")) == ["0", "1"]
 
 
-async def test_a_line_over_the_limit_of_a_body(tmp_path: Any) -> None:
-    """Lines may go on without end, one of them may not."""
+async def test_line_over_the_body_limit_is_refused(tmp_path: Any) -> None:
+    """The number of lines is unlimited, but the size of each is limited."""
     async with http_stage(tmp_path / "data", http_body_size_max_bytes=1000) as http:
         assert (await http.post("t", b'{"value": 1}\n' * 1000, headers=LINES)).json()["count"] == 1000
         client = Client("POST", "/topics/t/records", headers=LINES)
@@ -154,8 +154,8 @@ async def test_a_line_over_the_limit_of_a_body(tmp_path: Any) -> None:
         assert (client.status, json.loads(client.body)["stored"]) == (413, 1)
 
 
-async def test_a_client_that_goes_in_the_middle(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
-    """The lines that came whole are stored, the beginning of another is not, and nobody is told of an accident."""
+async def test_disconnect_in_the_middle_of_a_line(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
+    """Complete lines are stored, the partial one is not, and no error is logged."""
     client = Client("POST", "/topics/t/records", headers=LINES)
     client.send(b'{"value": 1}\n{"value": 2}\n{"value": 3}')
     client.go()
@@ -169,7 +169,6 @@ async def test_a_client_that_goes_in_the_middle(http: HttpStage, caplog: pytest.
     assert http.broker.bounds(TopicPartition("t", 0)).high_watermark == 2
 
 
-async def test_no_lines_are_no_records(http: HttpStage) -> None:
-    """A body without records is a mistake, not a success."""
+async def test_body_without_lines_is_refused(http: HttpStage) -> None:
     for body in (b"", b"\n\n"):
         assert (await http.post("t", body, headers=LINES)).status_code == 400

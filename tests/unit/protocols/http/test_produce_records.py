@@ -31,8 +31,8 @@ def end(http: HttpStage, topic: str, partition: int = 0) -> int:
 # -- JSON ------------------------------------------------------------------------------------------------------------
 
 
-async def test_records_and_a_record_alone(http: HttpStage) -> None:
-    """A list is answered in its order; an object with a value is one record; the topic is made by the first."""
+async def test_stores_a_list_or_a_single_record(http: HttpStage) -> None:
+    """Offsets are returned in the order of the list. The first record creates the topic."""
     answer = await http.post("t", {"records": [{"value": "a"}, {"value": {"x": 1}}]})
     assert answer.json() == {"offsets": [{"partition": 0, "offset": 0}, {"partition": 0, "offset": 1}]}
     answer = await http.post("t", {"value": None, "key": "k", "timestamp_ms": 9})
@@ -42,7 +42,7 @@ async def test_records_and_a_record_alone(http: HttpStage) -> None:
 
 
 async def test_json_is_kept_as_it_was_written(http: HttpStage) -> None:
-    """Numbers that no computer holds, spaces and order of names survive; `values=json` gives JSON back on one line."""
+    """Huge numbers, whitespace and the order of keys are kept. `values=json` returns JSON on one line."""
     text = '{"b" : 1e400,\n "a":123456789012345678901234567890, "a": 1}'
     await http.post("t", b'{"value": %s}' % text.encode(), headers={"content-type": "application/json"})
     assert values(await http.read("t")) == [text]
@@ -124,22 +124,22 @@ async def test_a_body_that_is_wrong_stores_nothing(http: HttpStage) -> None:
         (b'{"key": "k"}', 'a record without one has "value": null'),
     ],
 )
-async def test_json_that_is_no_record_is_answered_with_what_to_write(http: HttpStage, body: bytes, words: str) -> None:
-    """Whoever has not read the documentation learns the form from the error."""
+async def test_error_for_other_json_shows_the_record_format(http: HttpStage, body: bytes, words: str) -> None:
+    """A user can learn the format without reading the documentation."""
     answer = await http.post("t", body, headers={"content-type": "application/json"})
     assert answer.status_code == 400
     assert words in answer.json()["detail"]
 
 
-async def test_a_line_that_is_no_record_is_answered_in_the_same_words(http: HttpStage) -> None:
-    """Files with lines of JSON are seldom made for this."""
+async def test_invalid_line_gets_the_same_advice(http: HttpStage) -> None:
+    """Files of JSON lines are rarely in the record format."""
     answer = await http.post("t", b'{"value": 1}\n{"total": 1}', headers=LINES)
     assert (answer.status_code, answer.json()["field"]) == (400, "records[1].total")
     assert 'write it as the value: {"value": {"total": ...}}' in answer.json()["detail"]
 
 
 async def test_records_sent_without_their_type_are_a_value_with_a_hint(http: HttpStage) -> None:
-    """`curl -d` declares a form: the body is stored as ever, and the answer says what to add."""
+    """`curl -d` declares a form, so the body is stored as a raw value. The response says which header to add."""
     for headers in ({"content-type": "application/x-www-form-urlencoded"}, {}):
         answer = await http.post("t", b'{"key": "k", "value": 1}', headers=headers)
         assert answer.json()["offsets"]
@@ -157,8 +157,8 @@ async def test_a_form_with_files_is_refused(http: HttpStage) -> None:
     assert "curl --data-binary @FILE" in answer.json()["detail"]
 
 
-async def test_a_topics_name_stays_as_it_is_in_a_sentence(http: HttpStage) -> None:
-    """Details begin with a capital letter, names do not."""
+async def test_topic_name_is_not_capitalized_in_a_problem(http: HttpStage) -> None:
+    """Other details begin with a capital letter."""
     await http.broker.topics.create("orders", format=Format.PLAIN)
     answer = await http.post("orders", {"value": 1, "key": "k"})
     assert answer.json()["detail"].startswith("Topic orders is plain")
@@ -166,8 +166,8 @@ async def test_a_topics_name_stays_as_it_is_in_a_sentence(http: HttpStage) -> No
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("kind", ["application/json", "application/x-ndjson", "application/vnd.kafka.json.v2+json"])
-async def test_json_from_a_file_of_windows(http: HttpStage, encoding: str, kind: str) -> None:
-    """A byte-order mark and UTF-16 are the file's, not the record's: it is stored as its editor shows it."""
+async def test_json_saved_on_windows_is_accepted(http: HttpStage, encoding: str, kind: str) -> None:
+    """A byte-order mark is removed, and UTF-16 is converted to UTF-8."""
     text = (
         '{"value": "García"}\r\n' if kind != "application/vnd.kafka.json.v2+json" else '{"records": [{"value": "í"}]}'
     )
@@ -178,8 +178,8 @@ async def test_json_from_a_file_of_windows(http: HttpStage, encoding: str, kind:
 
 
 @pytest.mark.parametrize("kind", ["application/json", "application/x-ndjson"])
-async def test_json_in_an_unmarked_encoding_says_so(http: HttpStage, kind: str) -> None:
-    """Instead of the place of a byte that nobody sees."""
+async def test_error_names_an_unmarked_encoding(http: HttpStage, kind: str) -> None:
+    """The position of an invisible byte would not help the user."""
     answer = await http.post("t", '{"value": 1}'.encode("utf-16-le"), headers={"content-type": kind})
     assert answer.status_code == 400
     assert "UTF-16" in answer.json()["detail"]
@@ -188,8 +188,8 @@ async def test_json_in_an_unmarked_encoding_says_so(http: HttpStage, kind: str) 
 # -- where records go ------------------------------------------------------------------------------------------------
 
 
-async def test_partitions_by_word_by_key_and_in_turn(http: HttpStage) -> None:
-    """A partition that is named counts; else the key decides; the rest of a request stays together, in turn."""
+async def test_partition_is_explicit_by_key_or_round_robin(http: HttpStage) -> None:
+    """An explicit partition wins over the key. The records of a request that have neither stay together."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     records: list[dict[str, Any]] = [{"value": 0, "partition": 2}, {"value": 1, "key": "k"}, {"value": 2}, {"value": 3}]
     places = [(await http.post("t", {"records": records})).json()["offsets"] for _ in range(3)]
@@ -210,8 +210,8 @@ async def test_one_request_is_one_append(http: HttpStage) -> None:
     assert http.broker.appends == [3]
 
 
-async def test_the_partition_parameter_is_for_all_that_name_none(http: HttpStage) -> None:
-    """It stands before keys, and behind what a record says itself."""
+async def test_partition_parameter_is_the_default_for_records(http: HttpStage) -> None:
+    """It overrides keys, and a record's own partition overrides it."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     records = [{"value": 1, "key": "k"}, {"value": 2}, {"value": 3, "partition": 0}]
     answer = await http.post("t", {"records": records}, params={"partition": 1})
@@ -221,7 +221,7 @@ async def test_the_partition_parameter_is_for_all_that_name_none(http: HttpStage
 
 
 async def test_topics_are_made_only_where_that_is_allowed(tmp_path: Any) -> None:
-    """Without auto_create_topics an unknown topic is a 404; names that cannot be are a 400, the broker's own a 403."""
+    """Without auto_create_topics an unknown topic gets 404. An invalid name gets 400, and an internal topic 403."""
     async with http_stage(tmp_path / "data", auto_create_topics=False) as http:
         answer = await http.post("t", {"value": 1})
         assert (answer.status_code, answer.json()["code"], answer.json()["field"]) == (404, "UNKNOWN_TOPIC", "topic")
@@ -237,8 +237,7 @@ async def test_topics_are_made_only_where_that_is_allowed(tmp_path: Any) -> None
         assert [topic.name for topic in http.broker.topics] == ["__consumer_offsets"]
 
 
-async def test_the_topic_may_date_records_itself(http: HttpStage) -> None:
-    """With LogAppendTime what a client says of the time does not count."""
+async def test_log_append_time_overrides_timestamps(http: HttpStage) -> None:
     overrides = {"message.timestamp.type": "LogAppendTime"}
     await http.broker.topics.create("t", format=Format.BATCH, overrides=overrides)
     await http.post("t", {"records": [{"value": 1, "timestamp_ms": 5}, {"value": 2, "timestamp_ms": 9}]})
@@ -249,7 +248,7 @@ async def test_the_topic_may_date_records_itself(http: HttpStage) -> None:
 
 
 async def test_any_other_body_is_the_value(http: HttpStage) -> None:
-    """Its type is kept as a header, unless curl said it by itself; key, partition and time are parameters."""
+    """Its content type becomes a header, unless it is curl's default. Key, partition and timestamp are parameters."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     image = bytes(range(256))
     query = {"key": "ü", "partition": 1, "timestamp_ms": 7}
@@ -265,8 +264,8 @@ async def test_any_other_body_is_the_value(http: HttpStage) -> None:
     assert answer.content == image
 
 
-async def test_bytes_on_a_plain_topic(http: HttpStage) -> None:
-    """The value is all that it holds: the type is left out, a key is refused."""
+async def test_raw_body_on_a_plain_topic(http: HttpStage) -> None:
+    """Only the value is stored. The content type is dropped, and a key is refused."""
     await http.broker.topics.create("p", format=Format.PLAIN)
     assert (await http.post("p", b"a value", headers={"content-type": "text/plain"})).status_code == 200
     answer = await http.post("p", b"another", params={"key": "k"})
@@ -283,7 +282,7 @@ async def test_bytes_on_a_plain_topic(http: HttpStage) -> None:
     ],
 )  # fmt: skip
 async def test_wrong_parameters(http: HttpStage, query: str, field: str | None) -> None:
-    """What is given twice, is not known, of another type or no UTF-8 is refused by name."""
+    """A parameter that is repeated, unknown, of the wrong type or not UTF-8 is named in the problem."""
     client = Client("POST", "/topics/t/records")
     client.scope["query_string"] = query.encode("utf-8", "surrogateescape")
     client.send(b"x", more=False)
@@ -292,8 +291,8 @@ async def test_wrong_parameters(http: HttpStage, query: str, field: str | None) 
     assert (client.status, problem.get("field")) == (400, field), problem
 
 
-async def test_key_and_time_of_json_stand_in_the_record(http: HttpStage) -> None:
-    """As parameters they are refused rather than left out."""
+async def test_key_and_timestamp_parameters_are_refused_with_json(http: HttpStage) -> None:
+    """They belong in the record, and are not silently ignored."""
     answer = await http.post("t", {"value": 1}, params={"key": "k"})
     assert (answer.status_code, answer.json()["field"]) == (400, "key")
     answer = await http.post("t", b'{"value": 1}', params={"timestamp_ms": 1}, headers=LINES)
@@ -305,7 +304,7 @@ async def test_key_and_time_of_json_stand_in_the_record(http: HttpStage) -> None
 
 @pytest.mark.parametrize("kind", ["application/json", "text/plain"])
 async def test_a_body_over_the_limit(tmp_path: Any, kind: str) -> None:
-    """It is refused by its length where it says it, and as it comes where it does not; the connection ends."""
+    """It is refused by its Content-Length, or else while it arrives. The connection is closed."""
     async with http_stage(tmp_path / "data", http_body_size_max_bytes=1000) as http:
         said = Client("POST", "/topics/t/records", headers={"content-type": kind, "content-length": "1001"})
         await said.run(make_app(http.context))  # nothing of the body has come
@@ -342,8 +341,8 @@ async def test_a_compacted_topic_needs_keys(http: HttpStage) -> None:
     assert (await http.post("t", {"key": "a", "value": None})).status_code == 200
 
 
-async def test_times_far_from_the_brokers_are_refused(http: HttpStage) -> None:
-    """As they are from Kafka's clients: one in the future would keep everything around it from expiring."""
+async def test_timestamps_far_from_the_brokers_clock_are_refused(http: HttpStage) -> None:
+    """The same applies to Kafka clients: a future timestamp would keep its segment from expiring."""
     now_ms = http.context.clock.now_ms()
     records = [{"value": "a", "timestamp_ms": now_ms}, {"value": "b", "timestamp_ms": now_ms + 3_600_001}]
     answer = await http.post("t", {"records": records})
@@ -355,8 +354,8 @@ async def test_times_far_from_the_brokers_are_refused(http: HttpStage) -> None:
     assert (await http.post("stamped", {"records": records})).status_code == 200
 
 
-async def test_waiting_for_room(http: HttpStage) -> None:
-    """While too much waits for the disk a request waits too, and is answered when there is room."""
+async def test_request_waits_under_backpressure(http: HttpStage) -> None:
+    """It waits while the commit queue is full, and is answered afterwards."""
     full = http.broker.full = asyncio.get_running_loop().create_future()
     client = Client("POST", "/topics/t/records")
     client.send(b"x", more=False)
@@ -368,8 +367,7 @@ async def test_waiting_for_room(http: HttpStage) -> None:
     assert client.status == 200
 
 
-async def test_it_is_answered_once_it_is_durable(http: HttpStage) -> None:
-    """No answer before the commit."""
+async def test_response_comes_after_the_commit(http: HttpStage) -> None:
     await http.post("t", {"value": 0})
     http.broker.held = True
     client = Client("POST", "/topics/t/records")
@@ -383,8 +381,8 @@ async def test_it_is_answered_once_it_is_durable(http: HttpStage) -> None:
     assert client.status == 200
 
 
-async def test_a_slow_body(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A client that stops in the middle of a body is told so, and sent away."""
+async def test_slow_body_times_out(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client that stalls in the middle of a body gets a problem and is disconnected."""
     monkeypatch.setattr(bodies, "HTTP_BODY_SILENCE_MAX_S", 0.01)
     for kind in ("application/json", "application/x-ndjson"):
         client = Client("POST", "/topics/t/records", headers={"content-type": kind})
@@ -406,7 +404,7 @@ async def test_many_tiny_records_are_bounded(http: HttpStage, monkeypatch: pytes
 
 
 async def test_a_large_request_is_prepared_in_a_thread(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the same result, and the same words for what is wrong."""
+    """The results and the error messages are the same as for a small request."""
     monkeypatch.setattr(ingest, "HTTP_RECORDS_AT_ONCE_MAX", 2)
     monkeypatch.setattr(records, "HTTP_RECORDS_AT_ONCE_MAX", 2)
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=2)

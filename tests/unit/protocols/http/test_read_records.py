@@ -31,8 +31,8 @@ async def fill(http: HttpStage, topic: str, count: int, value: str = "") -> None
     await http.post(topic, {"records": [{"value": f"{value}{number}"} for number in range(count)]})
 
 
-async def test_a_page_and_the_next(http: HttpStage) -> None:
-    """`count` bounds a page, `next_offset` begins the next one; at the end it stays, with the bounds beside it."""
+async def test_pages_are_limited_by_count(http: HttpStage) -> None:
+    """`next_offset` starts the next page, and stays the same at the end. Each page has the log's bounds."""
     await fill(http, "t", 25)
     pages, offset = [], 0
     while True:
@@ -67,8 +67,7 @@ async def test_pages_by_size(http: HttpStage, format: Format) -> None:
     assert len((await http.read("t", bytes_max=1))["records"]) == 1
 
 
-async def test_over_many_chunks(http: HttpStage) -> None:
-    """A page may be larger than one read of the log."""
+async def test_page_spans_several_reads(http: HttpStage) -> None:
     for _ in range(5):
         await fill(http, "t", 1000, "x" * 400)
     page = await http.read("t", count=10_000, bytes_max=16 << 20)
@@ -80,7 +79,7 @@ async def test_over_many_chunks(http: HttpStage) -> None:
     "count=9e99", "timeout_ms=-1", "timeout_ms=99999999999", "bytes_max=0", "values=xml", "of=1", "count=1&count=2",
 ])  # fmt: skip
 async def test_wrong_parameters(http: HttpStage, query: str) -> None:
-    """Each is named."""
+    """The problem names the parameter."""
     await fill(http, "t", 1)
     answer = await http.client.get(f"/topics/t/records?{query}")
     assert (answer.status_code, answer.json()["field"]) == (400, query.partition("=")[0])
@@ -94,8 +93,8 @@ async def test_an_unknown_parameter_names_the_known_ones(http: HttpStage) -> Non
     assert answer["field"] == "limit"
 
 
-async def test_what_is_not_there(http: HttpStage) -> None:
-    """Unknown topics and partitions, offsets no longer kept; an offset behind the end is only empty."""
+async def test_unknown_topic_partition_or_offset(http: HttpStage) -> None:
+    """These and deleted offsets are errors. An offset beyond the end returns an empty page."""
     await fill(http, "t", 5)
     for path, status, code in (
         ("/topics/nope/records", 404, "UNKNOWN_TOPIC"),
@@ -118,8 +117,8 @@ async def test_what_is_not_there(http: HttpStage) -> None:
     assert values(await http.read("t")) == ["3", "4"]
 
 
-async def test_forms_of_an_answer(http: HttpStage) -> None:
-    """JSON unless the client wants lines, or the bytes of the first value; what cannot be given is a 406."""
+async def test_response_types(http: HttpStage) -> None:
+    """The default is JSON. A client can ask for JSON lines or the first value's bytes; other types get 406."""
     await http.post("t", {"value": {"base64": "/wA="}, "timestamp_ms": 5})
     await http.post("t", {"value": None})
     path = "/topics/t/records?offset=earliest"
@@ -144,8 +143,8 @@ async def test_forms_of_an_answer(http: HttpStage) -> None:
     assert (await http.client.get(path, headers={"accept": prefers})).text.endswith("\n")
 
 
-async def test_a_download(http: HttpStage) -> None:
-    """The bytes as an attachment that no browser opens as a page."""
+async def test_download_is_an_attachment(http: HttpStage) -> None:
+    """No browser shows its bytes as a page."""
     await http.post("t", b"<script>alert(1)</script>", headers={"content-type": "text/html"})
     answer = await http.client.get("/topics/t/records/0")
     assert answer.content == b"<script>alert(1)</script>"
@@ -159,7 +158,7 @@ async def test_a_download(http: HttpStage) -> None:
 
 
 async def test_values_as_json(http: HttpStage) -> None:
-    """What is JSON is given as JSON, the rest as before; lines stay lines."""
+    """Values that are JSON are embedded as JSON, and others are unchanged. Each record stays on one line."""
     given = ['{"a":\n[1]}', "text", "7", '"quoted"', "01", "{", "", "\ufeff1", "[" * 2000 + "]" * 2000]
     await http.post("t", {"records": [{"value": text} for text in given]})
     assert values(await http.read("t", values="json")) == [{"a": [1]}, "text", 7, "quoted", *given[4:]]
@@ -199,7 +198,7 @@ async def test_a_long_poll_for_a_value_passes_over_no_record(http: HttpStage) ->
 
 
 async def test_a_long_poll_ends_empty(http: HttpStage) -> None:
-    """When the time is over, when the broker stops, when the client goes."""
+    """This happens on a timeout, when the broker stops, and when the client disconnects."""
     await fill(http, "t", 1)
     assert (await http.read("t", offset="latest", timeout_ms=1))["records"] == []
     leaving = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
@@ -217,8 +216,7 @@ async def test_a_long_poll_ends_empty(http: HttpStage) -> None:
     assert not [task for task in asyncio.all_tasks() if "wait" in repr(task.get_coro())]
 
 
-async def test_a_long_poll_on_a_topic_that_goes(http: HttpStage) -> None:
-    """It is told so."""
+async def test_long_poll_fails_if_its_topic_is_deleted(http: HttpStage) -> None:
     await fill(http, "t", 1)
     client = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
     client.send(b"", more=False)
@@ -232,8 +230,8 @@ async def test_a_long_poll_on_a_topic_that_goes(http: HttpStage) -> None:
 # -- what others made ------------------------------------------------------------------------------------------------
 
 
-async def test_inside_the_last_message_of_a_plain_topic(http: HttpStage) -> None:
-    """Nothing follows yet: the next offset is the end, so that whoever waits there waits for new messages."""
+async def test_offset_inside_the_last_message_of_a_plain_topic(http: HttpStage) -> None:
+    """The next offset is the end of the log, so a long poll from there waits for new messages."""
     await http.broker.topics.create("t", format=Format.PLAIN)
     await http.post("t", {"records": [{"value": "one"}]})
     page = await http.read("t", offset=1)
@@ -256,8 +254,8 @@ async def test_compressed_batches(http: HttpStage, compression: Compression) -> 
     assert (page["next_offset"], page["records"][0]["timestamp_ms"]) == (8, NOW_MS + 5)
 
 
-async def test_a_bomb_is_not_set_off(http: HttpStage) -> None:
-    """A batch that would become too large ends a page before it; asked for, it is an error that says where to go on."""
+async def test_decompression_bomb_is_not_unpacked(http: HttpStage) -> None:
+    """A page ends before such a batch. Reading it directly is an error that names the next offset."""
     await fill(http, "t", 1)
     bomb = gzip.compress(encode_values([b"\x00" * (64 << 20)], [0]))
     assert len(bomb) < 100_000

@@ -41,8 +41,8 @@ async def refused(http: HttpStage, topic: str, *records: Any) -> Problem:
     return problem_of(caught.value)
 
 
-async def test_what_was_given_is_read_back(http: HttpStage) -> None:
-    """Strings are their UTF-8, base64 the bytes, other JSON its text; headers keep their order and may occur again."""
+async def test_records_are_read_back_unchanged(http: HttpStage) -> None:
+    """Strings become UTF-8, base64 bytes, and other JSON its text. Headers keep their order and may repeat."""
     placed = await produce(
         http,
         "t",
@@ -78,7 +78,7 @@ async def test_plain_topics_hold_values_only(http: HttpStage) -> None:
 
 
 async def test_the_record_at_fault_is_named(http: HttpStage) -> None:
-    """Whatever is wrong with a record is said with the path to it."""
+    """The problem has the path of the invalid field."""
     await http.broker.topics.create(
         "t", format=Format.BATCH, partition_count=2, overrides={"max.message.bytes": "1000"}
     )
@@ -89,8 +89,8 @@ async def test_the_record_at_fault_is_named(http: HttpStage) -> None:
     assert http.broker.bounds(TopicPartition("t", 0)).high_watermark == 0
 
 
-async def test_many_records_are_batches_that_the_topic_takes(http: HttpStage) -> None:
-    """A request larger than max.message.bytes becomes several batches of one append, numbered on."""
+async def test_large_request_is_split_into_batches(http: HttpStage) -> None:
+    """A request over max.message.bytes becomes one append of several batches, with consecutive offsets."""
     await http.broker.topics.create("t", format=Format.BATCH, overrides={"max.message.bytes": "1000"})
     placed = await produce(http, "t", *[{"value": "x" * 100, "key": str(n)} for n in range(100)])
     assert [place.offset for place in placed] == list(range(100))
@@ -117,8 +117,8 @@ async def test_offsets_in_all_their_forms(http: HttpStage, format: Format) -> No
             await resolve_offset(http.context, TopicPartition("t", 0), text)
 
 
-async def test_the_last_records_are_looked_for_so_far_back(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a plain topic of large records fewer than asked for may be found, but not none."""
+async def test_search_for_the_last_records_is_bounded(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a plain topic of large records it may find fewer than requested, but at least one."""
     monkeypatch.setattr(reading, "LAST_FRAMES_SIZE_MAX", 16 * 1024)
     await http.broker.topics.create("t", format=Format.PLAIN)
     places = await produce(http, "t", *[{"value": "x" * 10_000}] * 5)

@@ -1,4 +1,4 @@
-"""The REST Proxy's calls: what its clients send and expect, in both versions."""
+"""The REST Proxy's calls in versions 2 and 3, as its clients use them."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ async def test_v2_partitions(http: HttpStage) -> None:
 async def test_v2_errors(
     http: HttpStage, path: str, body: Any, headers: dict[str, str], status: int, code: int
 ) -> None:
-    """A status, a code of the original's, a message; nothing is stored."""
+    """They have the REST Proxy's status, error code and message, and nothing is stored."""
     await http.post("t", {"value": "before"})
     answer = await produce_v2(http, path, body, headers)
     assert answer.headers["content-type"] == "application/vnd.kafka.v2+json"
@@ -209,7 +209,7 @@ async def test_v3_keys_on_a_plain_topic(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("garbage", ["x", "[1]", ",", "1", '"text"', "}", '{"value":', '{"value": "'])
-async def test_v3_what_is_no_object_ends_the_stream(http: HttpStage, garbage: str) -> None:
+async def test_v3_invalid_json_ends_the_stream(http: HttpStage, garbage: str) -> None:
     """The records before it are stored and reported, then comes the error."""
     first, last = await produce_v3(http, {}, garbage)
     assert (first["error_code"], last["error_code"]) == (200, 400)
@@ -239,8 +239,8 @@ async def test_v3_streaming(http: HttpStage) -> None:
     assert [json.loads(line)["offset"] for line in client.body.splitlines()] == [0, 1, 2]
 
 
-async def test_v3_a_client_that_goes(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
-    """What came whole is stored; nobody is told of an accident."""
+async def test_v3_client_disconnects(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
+    """Complete records are stored, and no error is logged."""
     for sent in (b"", b"{}", b'{}{"value'):
         client = Client("POST", V3, headers={"content-type": "application/json"})
         if sent:
@@ -288,8 +288,8 @@ async def test_v3_clusters(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 1000])
-def test_objects_however_they_are_cut(size: int) -> None:
-    """Brackets and quotes in strings, escapes of all lengths, at every place a piece may end."""
+def test_objects_may_be_split_anywhere(size: int) -> None:
+    """Chunks end at every position, also inside strings with brackets, quotes and escapes."""
     objects = [
         rb'{"a": "}{[\"\\"}', rb'{"b": ["\\\\", {"c": "\\\""}]}', b"{}", '{"ü": "😀"}'.encode(), rb'{"\\": "\u0022"}',
     ]  # fmt: skip
@@ -300,8 +300,8 @@ def test_objects_however_they_are_cut(size: int) -> None:
     assert found == objects * 2
 
 
-def test_what_is_left_is_an_error() -> None:
-    """An object that does not end, and what is no object."""
+def test_trailing_input_is_an_error() -> None:
+    """It is an incomplete object, or not an object."""
     splitter = ObjectSplitter()
     assert list(splitter.add(b'{"a": [')) == []
     assert splitter.held_size == 7

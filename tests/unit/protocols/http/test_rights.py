@@ -1,4 +1,4 @@
-"""What each HTTP call needs, and that nothing is told to who lacks it."""
+"""The rights that each HTTP call needs, and that a client without them learns nothing."""
 
 from __future__ import annotations
 
@@ -229,7 +229,7 @@ def test_the_table_is_complete() -> None:
 
 @pytest.mark.parametrize("kind", CALLS)
 async def test_a_call_needs_what_the_table_says(site: Site, kind: str) -> None:
-    """Without any one of its rights it is refused, with all of them, and no other, it is not."""
+    """It is refused if any one of its rights is missing, and allowed with exactly those rights."""
     path, given, rights = CALLS[kind]
     method = kind.partition(" ")[0]
     async with site.client("alice") as alice:
@@ -250,8 +250,8 @@ async def test_a_call_needs_what_the_table_says(site: Site, kind: str) -> None:
 @pytest.mark.parametrize(
     "kind", [kind for kind, rights in NEEDS.items() if rights.words.startswith("none") and kind.startswith("GET")]
 )
-async def test_the_others_refuse_nobody(site: Site, kind: str) -> None:
-    """They answer, and say nothing that the client may not know."""
+async def test_calls_without_rights_refuse_nobody(site: Site, kind: str) -> None:
+    """Their responses contain nothing that the client may not see."""
     path = re.sub(r"\{\w+\}", site.context.broker.cluster_id, kind.partition(" ")[2])
     async with site.client("alice") as alice:
         answer = await alice.get(path)
@@ -261,7 +261,7 @@ async def test_the_others_refuse_nobody(site: Site, kind: str) -> None:
 
 
 async def test_a_refusal_does_not_tell_what_exists(site: Site) -> None:
-    """Of what is there and of what is not the same is said, and by the protocol's own path as well."""
+    """Existing and missing resources get the same response, also on the Durable Streams paths."""
     async with site.client("alice") as alice:
         for path in ("/topics/{}", "/topics/{}/records", "/streams/{}", "/v1/stream/{}", "/topics/{}/stream"):
             answers = [await alice.get(path.format(name)) for name in ("orders", "events", "nowhere")]
@@ -271,7 +271,7 @@ async def test_a_refusal_does_not_tell_what_exists(site: Site) -> None:
             assert (await alice.head(path.format("orders"))).status_code == 403
 
 
-async def test_lists_show_what_may_be_known(site: Site) -> None:
+async def test_lists_hide_what_the_client_may_not_describe(site: Site) -> None:
     """Topics and groups that may not be described are in no list, nor a group's offsets in such topics."""
     async with site.client("root") as root, site.client("alice") as alice:
         await root.post("/topics/secret/records", json={"value": "x"})
@@ -292,7 +292,7 @@ async def test_lists_show_what_may_be_known(site: Site) -> None:
 
 
 async def test_users_can_see_what_they_may_do(site: Site) -> None:
-    """With a topic, a group and the cluster, so that a page need not offer the rest."""
+    """Topics, groups and the cluster list the allowed operations, so that the console can hide the others."""
 
     async def who() -> tuple[list[str], bool]:
         answer = (await alice.get("/whoami")).json()
@@ -309,8 +309,8 @@ async def test_users_can_see_what_they_may_do(site: Site) -> None:
         assert await who() == (["alter", "describe"], True)
 
 
-async def test_to_write_is_not_to_make(site: Site) -> None:
-    """The first record makes a topic only for who may make it, in each way to produce."""
+async def test_write_right_does_not_create_topics(site: Site) -> None:
+    """With every way of producing, the first record creates a topic only if the user may create it."""
     ways: list[tuple[str, dict[str, Any]]] = [
         ("/topics/new/records", {"json": {"value": "x"}}),
         ("/topics/new/records", {"content": b"x", "headers": {"content-type": "text/plain"}}),
@@ -344,7 +344,7 @@ async def test_to_create_a_stream_is_not_to_take_over_a_topic(site: Site) -> Non
 
 
 async def test_a_live_stream_ends_with_the_right(site: Site) -> None:
-    """At once, with a problem that says why; nothing that comes later is sent. A change that leaves it is no matter."""
+    """It ends at once with a problem, and later records are not sent. Other changes of rules do not affect it."""
     await site.allow("allow alice read topic:orders")
     context, hub = site.context, Hub(site.context)
     session = context.security.session("http", "10.0.0.7", "alice")
@@ -370,7 +370,7 @@ async def test_a_live_stream_ends_with_the_right(site: Site) -> None:
 
 @pytest.mark.parametrize("live", ["long-poll", "sse"])
 async def test_a_durable_stream_ends_with_the_right(site: Site, live: str) -> None:
-    """Who waits for more of it is told at once that there is no more for it."""
+    """A reader that is waiting for more data is refused at once."""
     await site.allow("allow alice read topic:events")
     client = Client("GET", "/streams/events", f"offset=now&live={live}")
     async with site.running_as("alice", client) as task:
@@ -414,7 +414,7 @@ async def test_a_long_poll_hands_out_nothing_once_the_right_is_gone(site: Site) 
 
 
 async def test_rules_are_shown_and_changed(site: Site) -> None:
-    """What is added is listed, by filters too, and what is removed is not; each mistake is named."""
+    """Added rules are listed and can be filtered, removed ones are gone, and invalid ones are explained."""
     async with site.client("root") as root:
         prefixed = {**RULE, "resource_name": "ord", "pattern_type": "prefixed", "host": "10.0.0.7"}
         added = await root.post("/acls", json={"rules": [RULE, prefixed]})

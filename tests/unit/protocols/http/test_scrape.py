@@ -82,7 +82,7 @@ async def test_a_share_group_has_no_lag(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("accept", ["", OPEN_METRICS])
-async def test_both_formats_say_the_same(http: HttpStage, accept: str) -> None:
+async def test_both_exposition_formats_agree(http: HttpStage, accept: str) -> None:
     """Strict parsers accept them, with every family of the table, its kind and its labels; and no others."""
     await filled(http)
     await http.client.get("/topics/nothing")
@@ -122,8 +122,8 @@ class _Again:
         return [self._metric]
 
 
-async def test_partitions_and_groups_are_told_as_they_are(http: HttpStage) -> None:
-    """Under LogMQ's names and under those of kafka_exporter, whose boards need these labels."""
+async def test_partition_and_group_metrics_are_correct(http: HttpStage) -> None:
+    """They have LogMQ's names, and the names and labels that kafka_exporter's dashboards need."""
     await filled(http)
     found = await scraped(http)
     for name in ("logmq_log_high_watermark", "kafka_topic_partition_current_offset"):
@@ -173,7 +173,7 @@ async def test_counters_add_up(http: HttpStage) -> None:
 
 
 async def test_a_scrape_is_made_in_slices(http: HttpStage) -> None:
-    """Others have their turn between them."""
+    """Other clients are served between them."""
     for number in range(5):
         await http.broker.broker.topics.create(f"t{number}", format=Format.BATCH, partition_count=200)
     turns = 0
@@ -185,8 +185,7 @@ async def test_a_scrape_is_made_in_slices(http: HttpStage) -> None:
     assert len(Exposition(scraping.result()).series("logmq_log_size_bytes", topic="t4")) == 200
 
 
-async def test_what_is_dropped_meanwhile_is_left_out(http: HttpStage) -> None:
-    """A topic that was there at the beginning of a scrape may be gone when its turn comes."""
+async def test_topic_deleted_during_a_scrape_is_left_out(http: HttpStage) -> None:
     await filled(http)
     broker = cast(BrokerCore, _Dropping(http.context.broker))
     context = replace(http.context, broker=broker)

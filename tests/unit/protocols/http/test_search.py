@@ -1,4 +1,4 @@
-"""GET /topics/{topic}/search: what is found, how far it has come, how it ends."""
+"""GET /topics/{topic}/search: its matches, its progress, and how it ends."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ async def offsets(http: HttpStage, topic: str, **query: Any) -> list[int]:
 
 
 @pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
-async def test_matches_and_the_end(http: HttpStage, format: Format) -> None:
-    """Records that hold the text, in order, as reading gives them; then what was scanned."""
+async def test_returns_matches_and_then_totals(http: HttpStage, format: Format) -> None:
+    """Matching records come in order, in the same form as when reading."""
     await http.broker.topics.create("t", format=format)
     for start in range(0, 1000, 100):
         await http.post("t", {"records": [{"value": f"number {n};"} for n in range(start, start + 100)]})
@@ -60,8 +60,8 @@ async def test_matches_and_the_end(http: HttpStage, format: Format) -> None:
     assert await offsets(http, "t", query="NUMBER 999", ignore_case="false") == []
 
 
-async def test_fields_and_letters(http: HttpStage) -> None:
-    """Key, value and headers, as chosen; case is of no matter in other alphabets; bytes that are no text do no harm."""
+async def test_searches_the_chosen_fields_ignoring_case(http: HttpStage) -> None:
+    """This works in other alphabets too, and binary data does no harm."""
     await http.post("t", {"records": [
         {"value": "x", "key": "Käse"}, {"value": "KÄSE"}, {"value": "x", "headers": {"käse": "1"}},
         {"value": "x", "headers": {"h": "käse"}}, {"value": {"base64": "/8Ok"}}, {"value": None}, {"value": ""},
@@ -89,8 +89,8 @@ async def test_escaped_json_is_found_as_text(http: HttpStage) -> None:
         assert await offsets(http, format.value, query="ía") == places[:2]
 
 
-async def test_where_to_search(http: HttpStage) -> None:
-    """All partitions in turn, or one; from an offset on, up to another; up to so many matches."""
+async def test_search_range_and_limit(http: HttpStage) -> None:
+    """It covers all partitions or one, between two offsets, up to a number of matches."""
     await http.broker.topics.create("t", format=Format.BATCH, partition_count=3)
     for partition in range(3):
         await http.post("t", {"records": [{"value": f"hit {n}"} for n in range(10)]}, params={"partition": partition})
@@ -108,8 +108,8 @@ async def test_where_to_search(http: HttpStage) -> None:
 
 
 @pytest.mark.parametrize("compression", list(Compression))
-async def test_compressed_batches(http: HttpStage, compression: Compression) -> None:
-    """They are looked into, whatever the codec."""
+async def test_searches_compressed_batches(http: HttpStage, compression: Compression) -> None:
+    """This works for every codec."""
     await http.broker.topics.create("t", format=Format.BATCH)
     for start in (0, 10):
         batch = encode([BatchRecord(n, NOW_MS, None, b"value %d" % (start + n)) for n in range(10)], compression)
@@ -117,8 +117,8 @@ async def test_compressed_batches(http: HttpStage, compression: Compression) -> 
     assert await offsets(http, "t", query="Value 1") == [1, *range(10, 20)]
 
 
-async def test_what_cannot_be_read_is_said_and_passed_over(http: HttpStage) -> None:
-    """A bomb is a problem event; what is behind it is searched."""
+async def test_unreadable_batch_is_reported_and_skipped(http: HttpStage) -> None:
+    """A decompression bomb causes a problem event, and the search continues after it."""
     await http.post("t", {"value": "hit"})
     bomb = gzip.compress(encode_values([b"\x00" * (17 << 20)], [0]))
     fields = {"base_offset": 0, "last_offset_delta": 0, "record_count": 1, "base_timestamp_ms": 0}
@@ -130,7 +130,7 @@ async def test_what_cannot_be_read_is_said_and_passed_over(http: HttpStage) -> N
     assert next(data for name, data in events if name == "problem")["code"] == "UNREADABLE_BATCH"
 
 
-async def test_progress_is_told_now_and_then(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_progress_is_reported_periodically(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     """About five times a second, with what was scanned so far."""
     monkeypatch.setattr(search, "HTTP_SEARCH_SLICE_SIZE", 1000)
     for _ in range(50):
@@ -172,7 +172,7 @@ async def test_head_does_not_search(http: HttpStage, monkeypatch: pytest.MonkeyP
 
 
 async def test_an_unknown_topic(http: HttpStage) -> None:
-    """It is not made by searching it."""
+    """Searching does not create it."""
     assert (await http.client.get("/topics/t/search?query=x")).status_code == 404
 
 
@@ -194,8 +194,8 @@ class Gate:
         return await self._read(*args)
 
 
-async def test_searches_at_a_time_are_bounded(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One too many is told when to come again; when the others are over there is room."""
+async def test_concurrent_searches_are_limited(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A search beyond the limit is told when to retry, and succeeds once the others have ended."""
     await http.post("t", {"value": "hit"})
     gate = Gate(monkeypatch)
     going = [asyncio.create_task(search_in(http, "t", query="hit")) for _ in range(4)]
@@ -207,8 +207,8 @@ async def test_searches_at_a_time_are_bounded(http: HttpStage, monkeypatch: pyte
     assert len(await search_in(http, "t", query="hit")) == 4
 
 
-async def test_a_client_that_goes_ends_its_search(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its place is free again at once."""
+async def test_disconnect_ends_the_search(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another search can start at once."""
     await http.post("t", {"value": "hit"})
     gate = Gate(monkeypatch)
     client = Client("GET", "/topics/t/search", "query=hit")
@@ -222,7 +222,7 @@ async def test_a_client_that_goes_ends_its_search(http: HttpStage, monkeypatch: 
 
 
 async def test_a_broker_that_stops_ends_searches(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They say so, so that nobody takes them for complete."""
+    """The last event gives the reason, so that the results are not mistaken for complete."""
     monkeypatch.setattr(search, "HTTP_SEARCH_SLICE_SIZE", 100)
     for _ in range(3):
         await http.post("t", {"value": "x" * 900})

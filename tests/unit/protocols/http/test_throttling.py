@@ -27,8 +27,8 @@ async def limit(http: HttpStage, **rates: int | None) -> None:
     await http.context.security.quotas.change({ANONYMOUS: rates})
 
 
-async def test_who_owes_is_told_when_to_come_again(http: HttpStage) -> None:
-    """What goes beyond the quota is stored; what comes then is not, until the time has come."""
+async def test_client_over_its_quota_is_told_when_to_retry(http: HttpStage) -> None:
+    """The request that exceeds the quota is stored. Later ones are refused until then."""
     await limit(http, produce=1000)
     assert (await http.post("t", b"x" * 3500)).status_code == 200
     refused = await http.post("t", b"x")
@@ -51,8 +51,9 @@ async def test_who_owes_is_told_when_to_come_again(http: HttpStage) -> None:
         ("POST", "/v1/stream/s", {"content-type": "text/plain"}),
     ],
 )
-async def test_every_way_to_produce_waits(http: HttpStage, method: str, path: str, headers: dict[str, str]) -> None:
-    """None is a way around another."""
+async def test_quota_applies_to_every_way_of_producing(
+    http: HttpStage, method: str, path: str, headers: dict[str, str]
+) -> None:
     await limit(http, produce=1000)
     await http.post("t", b"x" * 3000)
     answer = await http.client.request(method, path, content=b"{}", headers=headers)
@@ -60,8 +61,8 @@ async def test_every_way_to_produce_waits(http: HttpStage, method: str, path: st
 
 
 @pytest.mark.parametrize("path", ["/topics/t/records", "/topics/t/records/0", "/streams/s"])
-async def test_what_is_read_counts(http: HttpStage, path: str) -> None:
-    """Of the answer; the next one has to wait, whatever it is."""
+async def test_reading_counts_against_the_quota(http: HttpStage, path: str) -> None:
+    """The size of the response counts, and the next read of any kind has to wait."""
     await http.client.put("/streams/s", content=b"x" * 500, headers={"content-type": "text/plain"})
     await http.post("t", b"x" * 500)
     await limit(http, fetch=100)
@@ -73,8 +74,8 @@ async def test_what_is_read_counts(http: HttpStage, path: str) -> None:
     assert 4 <= int(again.headers["retry-after"]) < 60
 
 
-async def test_what_is_no_record_is_free(http: HttpStage) -> None:
-    """Whoever owes can still look after topics and groups, and see what is wrong."""
+async def test_administration_is_not_throttled(http: HttpStage) -> None:
+    """A user over the quota can still manage topics and groups."""
     await limit(http, produce=1, fetch=1)
     await http.post("t", b"x" * 5000)
     assert (await http.client.post("/topics", json={"name": "u"})).status_code == 201
@@ -82,8 +83,8 @@ async def test_what_is_no_record_is_free(http: HttpStage) -> None:
     assert (await http.client.get("/metrics")).status_code == 200
 
 
-async def test_lines_without_end_go_on_at_the_rate(http: HttpStage) -> None:
-    """They wait in between, so that the client is slowed down; all of them are stored."""
+async def test_streaming_body_is_slowed_to_the_quota(http: HttpStage) -> None:
+    """The broker pauses between slices, and stores all lines."""
     http.clock.seconds = 0
     await limit(http, produce=100_000)
     line = b'{"value": "%b"}\n' % (b"x" * 50_000)
@@ -102,7 +103,7 @@ async def test_lines_without_end_go_on_at_the_rate(http: HttpStage) -> None:
 
 
 async def test_a_live_stream_falls_behind_and_catches_up(http: HttpStage) -> None:
-    """A subscriber whose user owes leaves the feed that others share, and misses nothing."""
+    """A subscriber over its quota leaves the shared feed, and misses nothing."""
     await http.post("t", b"0")
     hub, clock, rates = Hub(http.context), http.clock, RateLimits()
     rates.fetch = Bucket(2_000, clock, ThrottleMetrics())

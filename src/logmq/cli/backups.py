@@ -80,13 +80,13 @@ async def open_point(url: str, until_ms: int | None = None) -> tuple[Objects, Fo
 
 @contextmanager
 def showing_progress(label: str, total: int) -> Iterator[Progress]:
-    """A progress bar for so many bytes."""
+    """A progress bar for this number of bytes."""
     with progress(label, total, unit="bytes") as shown:
         yield lambda size: shown.advance(size, size)
 
 
 def describe(point: Point, logs: Mapping[TopicPartition, StoredLog]) -> str:
-    """What these logs of a point have, and its time."""
+    """A summary of a restore point: the topics and size of these logs, and its time."""
     count = len({partition.topic for partition in logs if partition.topic not in INTERNAL_TOPICS})
     return f"{count:,} topic{'s' * (count != 1)}, {size_of(logs):,} bytes, as of {time_and_age(point.time_ms)}"
 

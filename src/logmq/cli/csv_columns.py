@@ -97,7 +97,7 @@ class Column:
 
     @property
     def decimal_mark(self) -> str | None:
-        """The decimal mark that its numbers prove; None if they do not."""
+        """The decimal mark that the column's numbers show without doubt; None if they are ambiguous."""
         return self._forms[0] if len(self._forms) == 1 and self._forms[0] in self._marked else None
 
     def observe(self, cells: Sequence[str], lines: Sequence[int]) -> None:

@@ -198,7 +198,7 @@ class CsvTable:
         return [cell.strip() for cell in header]
 
     def _distinct(self, names: Sequence[str]) -> list[str]:
-        """A name of its own for each column. Missing and repeated names get the number of their column."""
+        """A unique name for each column. Missing and repeated names get the number of their column."""
         given, distinct = set(names), dict[str, None]()
         for number, name in enumerate(names, 1):
             own = name

@@ -112,7 +112,7 @@ def _broker_rates(before: StatisticsAnswer | None, now: StatisticsAnswer | None,
 
 
 def _counters(broker: StatisticsAnswer) -> tuple[int, ...]:
-    """In the order of `BrokerRates`."""
+    """The broker's counters, in the order of the fields of `BrokerRates`."""
     requests = sum(broker.requests.values())
     return broker.appended_records, broker.appended_bytes, broker.read_bytes, requests, broker.errors
 

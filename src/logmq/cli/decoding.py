@@ -36,7 +36,7 @@ class Decoding:
         self._reported: set[str] = set()
 
     async def asks_broker(self, address: Address, topic: str) -> bool:
-        """Whether the broker decodes, and can."""
+        """Whether the broker should decode: there is no local decoder, and the broker supports it."""
         return self._decoder is None and await can_decode(address, topic, CONNECT_TIMEOUT_S)
 
     async def decode(self, messages: Messages) -> Messages:

@@ -44,7 +44,7 @@ def _time(ms: int) -> str:
 
 
 def _text(data: bytes | None) -> str:
-    r"""Always a string or null, so that its column has one type; bytes that are not UTF-8 are shown as `\xff`."""
+    r"""The bytes as a JSON string or null, so that the column has one type. Invalid UTF-8 is shown as `\xff`."""
     return "null" if data is None else encode_basestring(data.decode(errors="backslashreplace"))
 
 

@@ -64,7 +64,7 @@ def environment_of(job: HeldJob[bytes], group: str) -> tuple[dict[str, str], lis
 
 
 class _Process(asyncio.SubprocessProtocol):
-    """Passes standard error on, and keeps its end."""
+    """Forwards a command's standard error, and keeps its last part."""
 
     def __init__(self) -> None:
         loop = asyncio.get_running_loop()

@@ -14,7 +14,7 @@ from logmq.wire.http.producing import NewRecord, Placed
 
 
 def store_large_record(server: Address, topic: str, record: object) -> Placed:
-    """Store a record that has the fields of docs/http.md, durably. Raises: ServerError, ClientError."""
+    """Store a record that has the fields of `NewRecord`, durably. Raises: ServerError, ClientError."""
     try:
         (content,) = contents_of([msgspec.json.decode(msgspec.json.encode(record), type=NewRecord)])
     except (msgspec.ValidationError, InvalidInput) as error:

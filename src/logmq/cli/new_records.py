@@ -79,7 +79,7 @@ class RecordMaker:
     """Makes the records of one run of the command."""
 
     def __init__(self, recipe: Recipe, partition_count: int, first_turn: int = 0) -> None:
-        """The last two matter only if the recipe spreads records: how many partitions there are, and where to begin."""
+        """`partition_count` and `first_turn` matter only if the recipe spreads records over the partitions."""
         self._recipe = recipe
         self._turns = (number % partition_count for number in count(first_turn))
         self._headers = [{"name": name, "value": text} for name, text in recipe.headers]

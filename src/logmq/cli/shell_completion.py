@@ -86,7 +86,7 @@ def _current_shell() -> str:
 
 
 def answer_earlier_script(cli: click.Command) -> None:
-    """Complete a line if such a script asks for it. Raises: SystemExit: it was answered."""
+    """Answer a completion request from the script of an earlier version. Raises: SystemExit: it was answered."""
     request, _, shell = os.environ.get(VARIABLE, "").partition("_")
     if request == "source":
         os.environ[VARIABLE] = f"{shell}_source"  # which click knows

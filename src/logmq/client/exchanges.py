@@ -35,7 +35,7 @@ class Exchange(Protocol):
 
     @property
     def full(self) -> bool:
-        """Whether reading from the broker should pause until this exchange has room again."""
+        """Whether reading from the broker should pause until this exchange's buffer has been consumed."""
         ...
 
     def fail(self, error: ClientError) -> None:

@@ -160,7 +160,7 @@ async def _connect(address: Address, timeout_s: float) -> TextLink:
 
 
 async def reached(address: Address, timeout_s: float, connect: Callable[[ssl.SSLContext | None], Awaitable[T]]) -> T:
-    """What `connect` returns, which gets the TLS context for `address`. Raises: CannotConnect."""
+    """Call `connect` with the TLS context for `address`, and return its result. Raises: CannotConnect."""
     try:
         context = None if address.tls is None else address.tls.context()
         async with asyncio.timeout(timeout_s):

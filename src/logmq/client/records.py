@@ -66,7 +66,7 @@ async def partition_count(link: HttpLink, topic: str) -> int | None:
 
 
 async def takes_http(address: Address, topic: str, timeout_s: float) -> bool:
-    """Whether records can be read there; some ports are for the text protocol alone. Raises: as `produce_records`."""
+    """Whether the port serves HTTP; some accept only the text protocol. Raises: as `produce_records`."""
     try:
         async with HttpLink(address, timeout_s) as link:
             await partition_count(link, topic)

@@ -58,7 +58,7 @@ class Message(NamedTuple):
 
 
 class Ok(NamedTuple):
-    """Done; for a message stored, where."""
+    """`OK`: the request succeeded. For a stored message, it has the offset."""
 
     offset: int | None
 

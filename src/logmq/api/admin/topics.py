@@ -48,7 +48,7 @@ class Admin:
         self._now_ms = now_ms
 
     def caller(self, action: str) -> RetryingCaller:
-        """What sends the requests of an operation. `action` completes the sentence "cannot ..."."""
+        """Return a caller for the requests of one operation. `action` completes the sentence "cannot ..."."""
         return RetryingCaller(self._cluster, action)
 
     async def call(self, action: str, request: HttpRequest[A]) -> A:
@@ -133,7 +133,7 @@ class Admin:
         return (await self.call(f"describe group {group}", LIST_QUEUES_OF_GROUP(group=group_name(group)))).queues
 
     async def lag(self, group: str, topic: str) -> int:
-        """What a group has yet to read of a topic."""
+        """The number of messages that a group has yet to read in a topic; of bytes, if the topic is plain."""
         topic_name(topic)
         found = await self.call(f"describe group {group}", DESCRIBE_GROUP(group=group_name(group)))
         lags = [_lag(one) for one in found.offsets if one.topic == topic]

@@ -230,7 +230,7 @@ def _damaged_batch(offset: int | str, reason: str) -> Row:
 
 
 def _describe_batch(header: batches.BatchHeader) -> str:
-    """Such as `0+3 zstd 120 bytes`: base offset, count, codec and size, followed by flags."""
+    """A summary of a batch, such as `0+3 zstd 120 bytes`: base offset, count, codec and size, followed by flags."""
     codec = header.compression
     words = [f"{header.base_offset}+{header.record_count}"]
     words.append(batches.Compression(codec).name.lower() if codec <= batches.Compression.ZSTD else f"codec {codec}")
@@ -299,11 +299,9 @@ def _commits(path: Path) -> Iterator[Row]:
     record = None if header is None else find_record(data, HEADER_SIZE, header.salt)
     while header is not None and record is not None:
         for part in record.parts:
-            fields = (
-                *(record.commit, record.synced, record.timestamp_ms, part.log_id, part.kind.name.lower()),
-                *(part.position, part.first_offset, part.size),
-            )
-            yield dict(zip(JOURNAL.columns, fields, strict=True))
+            commit = (record.commit, record.synced, record.timestamp_ms)
+            append = (part.log_id, part.kind.name.lower(), part.position, part.first_offset, part.size)
+            yield dict(zip(JOURNAL.columns, commit + append, strict=True))
         record = find_record(data, record.end, header.salt)
 
 
@@ -318,5 +316,5 @@ def _checkpoint(path: Path) -> Iterator[Row]:
 
 
 def _count_transactions(known: LogTransactions | None) -> str:
-    """Such as `1 undecided, 2 aborted`; empty without transactions."""
+    """A summary of a log's transactions, such as `1 undecided, 2 aborted`; empty if it has none."""
     return "" if known is None else f"{len(known.undecided)} undecided, {known.aborted_count} aborted"

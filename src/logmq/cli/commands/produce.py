@@ -340,7 +340,7 @@ class ProduceJob:
             return []
 
     def _store_records(self, runs: Iterator[LineChunk], shown: ProgressListener) -> str:
-        """Store all other messages; returns a summary."""
+        """Store messages that need more than the text protocol, such as keys or headers; returns a summary."""
         count = 0
         with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet) as sender:
             for size, numbers, lines in runs:

@@ -53,7 +53,7 @@ class HttpContext:
         return RecordCounter(self.broker, self._gaps)
 
     async def decoder(self) -> Decoder:
-        """Makes keys and values readable. The first client that wants it waits for a thread that loads it."""
+        """The decoder of keys and values. The first caller waits for a thread that imports it."""
         if self._decoder is None:
             module, config = await asyncio.to_thread(import_module, "logmq.payloads.decoder"), self.config
             if self._decoder is None:

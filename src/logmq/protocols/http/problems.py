@@ -294,7 +294,7 @@ def _problem(status: int, code: str, detail: str, field: str | None) -> Problem:
 
 
 def _sentence(text: str) -> str:
-    """A message with a capital letter, unless it begins with a name such as `orders/0`, which would become another."""
+    """Capitalize a message, unless it begins with a name such as `orders/0`, which is case-sensitive."""
     return text[:1].upper() + text[1:] if text.partition(" ")[0].rstrip(",:;").isalpha() else text
 
 

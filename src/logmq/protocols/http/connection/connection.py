@@ -142,7 +142,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             self._close()
 
     def give_up(self) -> None:
-        """The shutdown timeout has passed: fail the current request."""
+        """Fail the current request, because the shutdown timeout has passed."""
         if self._task is not None:
             self._task.cancel()
 

@@ -84,7 +84,7 @@ class Turn:
         return self._transport.is_closing()
 
     def close(self) -> None:
-        """The response ends the connection."""
+        """Close the connection at the end of the response."""
         self._end()
 
 

@@ -1,4 +1,4 @@
-"""The messages with which a broker has another one answer its client.
+"""The messages between brokers for forwarding an HTTP request and its response.
 
 http         the request with its raw body    -> status, headers and the beginning of the raw body
 http_more    the number of a response          -> the next part of the raw body

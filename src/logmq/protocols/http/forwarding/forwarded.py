@@ -58,7 +58,7 @@ class Forwarded:
         return len(self._open) + self._beginning
 
     def serve(self, service: PeerService) -> None:
-        """ResponseStart other brokers from now on."""
+        """Start answering the requests of other brokers."""
         service.serve(HTTP, self._begin)
         service.serve(HTTP_MORE, self._next_part)
         service.serve(HTTP_END, self._end)

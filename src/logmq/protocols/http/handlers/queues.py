@@ -181,7 +181,7 @@ async def cancel_jobs(request: Request) -> Response:
 
 
 def _request_id(request: Request, body: JobsToRetry | JobsToCancel) -> str:
-    """What a repeated request has in common with the first: its user, its key and its body. Raises: InvalidInput."""
+    """An id by which a repeated request is recognized: a hash of its user, key and body. Raises: InvalidInput."""
     key = request.headers.get("idempotency-key", "")
     if len(key) > _KEY_SIZE_MAX:
         raise InvalidInput(f"an Idempotency-Key can have at most {_KEY_SIZE_MAX} characters")

@@ -1,4 +1,4 @@
-"""Transactions: records for several topics, and the offsets of groups, in one request. All of it counts, or nothing."""
+"""Transactions: records for several topics and the offsets of groups, stored atomically in one request."""
 
 from __future__ import annotations
 

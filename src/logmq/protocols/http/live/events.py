@@ -41,7 +41,7 @@ class EventFormat(Protocol):
         ...
 
     def reached(self, position: str, epoch: int) -> bytes:
-        """What lets the client continue after the events so far, even if the broker loses some of their records."""
+        """An event that lets the client resume here, even if the broker loses some of the records sent so far."""
         ...
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
@@ -49,7 +49,7 @@ class EventFormat(Protocol):
         ...
 
     def skipped(self, count: int, position: str) -> bytes:
-        """Report that so many records were left out; `position` follows the last one sent or left out."""
+        """Report how many records were skipped; `position` follows the last one that was sent or skipped."""
         ...
 
     def problem(self, problem: Problem) -> bytes:
@@ -58,7 +58,7 @@ class EventFormat(Protocol):
 
 
 class ServerSentEvents:
-    """For EventSource."""
+    """The encoding for an EventSource: Server-Sent Events."""
 
     def __init__(self, name: str, frame: Callable[[bytes], bytes]) -> None:
         """`frame` makes a part of the response's body out of an event."""
@@ -92,7 +92,7 @@ class ServerSentEvents:
 
 
 class SocketMessages:
-    """For WebSockets."""
+    """The encoding for WebSockets."""
 
     name = "socket"
     keep_alive = b""  # pings do that

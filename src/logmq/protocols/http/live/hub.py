@@ -48,7 +48,7 @@ _Key = tuple[int, int | None, RecordView, int | None, str]
 
 
 class Hub:
-    """Created for the first subscriber."""
+    """The live feeds of a broker. It is created for the first subscriber."""
 
     def __init__(self, context: HttpContext) -> None:
         self._context = context
@@ -59,7 +59,7 @@ class Hub:
         self._users: dict[_Key, int] = {}
 
     def __len__(self) -> int:
-        """Shared feeds."""
+        """The number of shared feeds."""
         return len(self._feeds)
 
     def tail(self, selection: Selection) -> LivePositions:
@@ -78,7 +78,7 @@ class Hub:
         return feed
 
     def release(self, selection: Selection) -> None:
-        """See `claim`."""
+        """Release a feed that `claim` has returned."""
         key = _key(selection)
         self._users[key] -= 1
         if not self._users[key]:

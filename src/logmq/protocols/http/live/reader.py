@@ -108,7 +108,7 @@ _WINDOW_S = 1.0
 
 
 class Sampler:
-    """Selects evenly. Reads no clock: times are passed in, in seconds, and never go back."""
+    """Samples records evenly. It reads no clock: times are passed in, in seconds, and never go back."""
 
     def __init__(self, rate_max: int, now_s: float) -> None:
         """Selects at most `rate_max` records within any second."""

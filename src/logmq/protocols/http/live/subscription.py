@@ -36,7 +36,7 @@ class SubscriptionEnd(Enum):
 
 
 class LiveSubscription:
-    """Use as an async context manager: inside, events flow."""
+    """One subscriber's stream. Events are sent while it is used as an async context manager."""
 
     def __init__(
         self, context: HttpContext, session: Session, hub: Hub, selection: Selection, start: Start, output: HttpOutput

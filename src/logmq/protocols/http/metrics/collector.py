@@ -31,11 +31,9 @@ class BrokerCollector:
 
     def collect(self) -> Iterator[Metric]:
         """All families."""
-        parts = (
-            *(self._about, self._connections, self._tls, self._logins, self._requests, self._security),
-            *(self._storage, self._backup, self._cluster, self._recovery),
-        )
-        return chain.from_iterable(part() for part in parts)
+        clients = (self._connections, self._tls, self._logins, self._requests, self._security)
+        data = (self._storage, self._backup, self._cluster, self._recovery)
+        return chain.from_iterable(part() for part in (self._about, *clients, *data))
 
     def _about(self) -> Iterator[Metric]:
         broker = self._broker

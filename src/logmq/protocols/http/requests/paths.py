@@ -49,7 +49,7 @@ class Paths:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """See the module."""
+        """Route the request by its percent-encoded path."""
         if scope["type"] in {"http", "websocket"}:
             path = scope["raw_path"].decode("ascii") if scope.get("raw_path") else quote(scope["path"])
             scope = {**scope, "path": path[:-1] if len(path) > 1 and path.endswith("/") else path}

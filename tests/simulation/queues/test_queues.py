@@ -93,8 +93,8 @@ def keys_in_any_order(patch: Patch) -> None:
 
 def lost_state_starts_at_the_end(patch: Patch) -> None:
     async def start_again(self: QueueCoordinator, group: str, topic: str, old: Any, registration: Any) -> Any:
-        partitions = self._broker.topics.get(topic).partitions()
-        ends = {one.index: self._broker.records.bounds(one).high_watermark for one in partitions}
+        partitions = self._logs.topics.get(topic).partitions()
+        ends = {one.index: self._logs.records.bounds(one).high_watermark for one in partitions}
         return await original(self, group, topic, old, replace(registration, starts=ends))
 
     original = QueueCoordinator._start_again
@@ -106,7 +106,7 @@ def no_commit_before_a_take(patch: Patch) -> None:
 
     async def take_as_if_alone(self: QueueCoordinator, *arguments: Any) -> Any:
         view = copy(self)
-        view._broker = SimpleNamespace(alone=True)
+        view._logs = SimpleNamespace(alone=True)
         return await take_ready(view, *arguments)
 
     patch.setattr(QueueCoordinator, "_take_ready", take_as_if_alone)

@@ -15,7 +15,9 @@ young to be compacted.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -23,8 +25,10 @@ from typing import NamedTuple
 from logmq.checksum import crc32c
 from logmq.limits import (
     CLUSTER_EXTENT_SIZE_MAX,
+    CLUSTER_OBJECT_SIZE_MAX,
     CLUSTER_PACKED_EXTENTS,
     CLUSTER_SEGMENT_SIZE,
+    KIB,
     RETAINED_SEGMENT_SIZE_MIN,
 )
 from logmq.model import TopicSettings
@@ -34,6 +38,8 @@ from logmq.storage.cluster.lane import Lane, LaneLog
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, until_answered
 
 _READS_AT_ONCE = 16
+_GAP_MAX = 256 * KIB
+"""Extents of one object are read with one request if there are no more unwanted bytes than this between them."""
 
 Put = Callable[[str, bytes], Awaitable[None]]
 
@@ -72,14 +78,36 @@ class SegmentMerge:
         self._put = put
         self._next_name = next_name
         self._pack: _Object | None = None
+        self._read_ahead: dict[Extent, bytes] = {}
 
     async def run(self) -> None:
         """Merge where it is worth it. Raises: NotLeader, Unavailable."""
-        for lane in self._lanes:
-            for log_id, log in list(lane.logs.items()):
+        logs = deque((log_id, log) for lane in self._lanes for log_id, log in lane.logs.items())
+        while logs:
+            group, wanted = self._next_group(logs)
+            self._read_ahead = await fetch_extents(self._objects, wanted)
+            for log_id, log in group:
                 await self._merge(log, limits_of(self._settings.get(log_id)))
         if self._pack is not None:
             await self._finish(self._pack)
+
+    def _next_group(self, logs: deque[tuple[int, LaneLog]]) -> tuple[list[tuple[int, LaneLog]], list[Extent]]:
+        """Take the next logs, and list their extents that are in the objects of commits but not in the cache.
+
+        After a takeover that is all of them. Many logs share each of these objects, so they are read together.
+        """
+        group: list[tuple[int, LaneLog]] = []
+        wanted: list[Extent] = []
+        size = 0
+        while logs and size < CLUSTER_SEGMENT_SIZE:
+            group.append(logs.popleft())
+            log = group[-1][1]
+            for extent in log.extents[log.find(log.settled) :]:
+                is_cold = is_small(extent) and extent.object.startswith(WAL) and self._cache.get(extent) is None
+                if is_cold and size < CLUSTER_SEGMENT_SIZE:
+                    wanted.append(extent)
+                    size += extent.size
+        return group, wanted
 
     async def _merge(self, log: LaneLog, limits: Limits) -> None:
         offset = log.settled
@@ -112,7 +140,7 @@ class SegmentMerge:
 
     async def _add(self, target: _Object, log: LaneLog, run: list[Extent]) -> bool:
         """Copy a run into an object; returns False if an extent is damaged, and then the whole run stays."""
-        pieces = await read_extents(self._objects, self._cache, run)
+        pieces = await read_extents(self._objects, self._cache, run, self._read_ahead)
         if pieces is None:
             return False
         moved: list[Extent] = []
@@ -210,24 +238,51 @@ def _of_commits(run: list[Extent]) -> list[Extent]:
     return run[first:]
 
 
-async def read_extents(objects: Objects, cache: ExtentCache, run: Sequence[Extent]) -> list[bytes] | None:
-    """The bytes of the extents; None if one does not match its checksum."""
-    pieces: list[bytes] = []
-    for first in range(0, len(run), _READS_AT_ONCE):
-        read = await asyncio.gather(*(_bytes(objects, cache, one) for one in run[first : first + _READS_AT_ONCE]))
-        for data in read:
-            if data is None:
-                return None
-            pieces.append(data)
-    return pieces
+async def read_extents(
+    objects: Objects, cache: ExtentCache, run: Sequence[Extent], read_ahead: Mapping[Extent, bytes] | None = None
+) -> list[bytes] | None:
+    """The bytes of the extents; None if one is missing or damaged. Those in `read_ahead` are not read again."""
+    found: dict[Extent, bytes] = {}
+    for extent in run:
+        if (cached := cache.get(extent)) is not None:
+            found[extent] = cached.data
+        elif read_ahead is not None and extent in read_ahead:
+            found[extent] = read_ahead[extent]
+    if cold := [extent for extent in run if extent not in found]:
+        found |= await fetch_extents(objects, cold)
+    return [found[extent] for extent in run] if len(found) == len(run) else None
 
 
-async def _bytes(objects: Objects, cache: ExtentCache, extent: Extent) -> bytes | None:
-    cached = cache.get(extent)
-    if cached is not None:
-        return cached.data
-    try:
-        data = await until_answered(partial(objects.get, extent.object, extent.position, extent.size))
-    except ObjectMissing:
-        return None
-    return data if crc32c(data) == extent.crc else None
+async def fetch_extents(objects: Objects, extents: Iterable[Extent]) -> dict[Extent, bytes]:
+    """Read extents from the store, neighbours with one request. Missing and damaged ones are left out."""
+    ranges = _neighbours(extents)
+    found: dict[Extent, bytes] = {}
+
+    async def read() -> None:
+        for near in ranges:
+            start, end = near[0].position, near[-1].position + near[-1].size
+            with suppress(ObjectMissing):
+                data = await until_answered(partial(objects.get, near[0].object, start, end - start))
+                for extent in near:
+                    piece = data[extent.position - start : extent.position - start + extent.size]
+                    if crc32c(piece) == extent.crc:
+                        found[extent] = piece
+
+    await asyncio.gather(*(read() for _ in range(_READS_AT_ONCE)))
+    return found
+
+
+def _neighbours(extents: Iterable[Extent]) -> Iterator[list[Extent]]:
+    """Group extents that are close to each other in one object, up to the size of a commit's object."""
+    near: list[Extent] = []
+    for extent in sorted(extents, key=lambda one: (one.object, one.position)):
+        if near and (
+            extent.object != near[0].object
+            or extent.position - near[-1].position - near[-1].size > _GAP_MAX
+            or extent.position - near[0].position >= CLUSTER_OBJECT_SIZE_MAX
+        ):
+            yield near
+            near = []
+        near.append(extent)
+    if near:
+        yield near

@@ -114,6 +114,8 @@ class RemoteObjects:
         chunks = []
         async with _request(f"reading {name}", _STALL_S) as deadline:
             try:
+                if 0 < size <= _CHUNK_SIZE:  # takes half the processor time of a stream
+                    return bytes(await obstore.get_range_async(self._store, name, start=start, length=size))
                 response = await obstore.get_async(self._store, name, options={"range": (start, start + size)})
                 async for chunk in response.stream(_CHUNK_SIZE):
                     chunks.append(chunk)

@@ -1154,7 +1154,7 @@ export interface components {
          * @description What the broker is doing.
          * @enum {unknown}
          */
-        Status: "draining" | "failed" | "ready";
+        Status: "draining" | "failed" | "ready" | "unavailable";
         /**
          * Tls
          * @description Whether TLS is optional for clients (`on`) or required (`require`), and when the certificate expires.

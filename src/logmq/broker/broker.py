@@ -68,7 +68,7 @@ class BrokerCore(TopicLogs):
         self.started_ms = clock.now_ms()
         self.metrics = Metrics(store.metrics)
         """Counters since the start; protocols count their requests here."""
-        self.health = Health(store)
+        self.health = Health(store, cluster.membership)
         self.producer_ids = ProducerIds(meta, clock, self._known_producer_ids)
         self.queue_users: QueueUsers | None = None
         """None until the server has loaded the users, which it does for the first client."""

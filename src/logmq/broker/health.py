@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from logmq.storage.engine import LogStore
+from logmq.storage.engine import LogStore, Membership
 from logmq.wire.status import Status
 
 
@@ -26,8 +26,9 @@ class Readiness(Struct, frozen=True):
 class Health:
     """The state of a broker."""
 
-    def __init__(self, store: LogStore) -> None:
+    def __init__(self, store: LogStore, membership: Membership) -> None:
         self._store = store
+        self._membership = membership
         self._draining = False
 
     def drain(self) -> None:
@@ -41,4 +42,6 @@ class Health:
             return Readiness(Status.FAILED, str(failure))
         if self._draining:
             return Readiness(Status.DRAINING, "the broker is stopping; connect again when it is back")
+        if (outage := self._membership.outage) is not None:
+            return Readiness(Status.UNAVAILABLE, outage)
         return Readiness(Status.READY, "the broker is accepting requests")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -55,16 +54,9 @@ def run_broker(flags: Mapping[str, Any]) -> int:
     from logmq.server.systems import check_system  # noqa: PLC0415
 
     check_system()
-    from logmq.loops import new_loop  # noqa: PLC0415
     from logmq.server import logs  # noqa: PLC0415
-    from logmq.server.process import OwnProcess  # noqa: PLC0415
-    from logmq.server.server import Server  # noqa: PLC0415
+    from logmq.server.process import serve  # noqa: PLC0415
 
     logs.configure(config.log_level, config.log_format)
     logs.configure_audit(config.audit_log)
-
-    async def run() -> int:
-        return await Server(config, OwnProcess()).run()
-
-    with asyncio.Runner(loop_factory=new_loop) as runner:
-        return runner.run(run())
+    return serve(config)

@@ -28,7 +28,7 @@ class ExitCode(IntEnum):
     DISK_FAILED = 74
     """The broker stopped because a sync failed; check the disk before restarting it (EX_IOERR of sysexits.h)."""
     TAKEN_OVER = 75
-    """In a cluster: this broker was declared dead; a restart gives it lanes again (EX_TEMPFAIL of sysexits.h)."""
+    """In a cluster: this broker was declared dead while it was being stopped (EX_TEMPFAIL of sysexits.h)."""
     INTERRUPTED = 130
     """Ctrl-C, numbered as shells do (128 + SIGINT)."""
     BROKEN_PIPE = 141

@@ -4,6 +4,7 @@
     handshake.py      each side proves that it belongs to the cluster
     link.py           a connection from the caller's side: many calls at a time
     peers.py          all connections from this broker to others
+    liveness.py       watches these connections for brokers that have crashed or left
     service.py        the side that answers
     calls.py          the calls to another broker's store
     store_service.py  answers these calls from this broker's store

@@ -85,12 +85,16 @@ class PeerLink:
         if self._waiting.pop(id, None) is not None and not self.closed:
             self._writer.writelines(frame_of(id, CANCEL, None))
 
+    async def wait_closed(self) -> None:
+        """Wait until the connection has ended."""
+        await asyncio.wait([self._reading])
+
     def close(self) -> None:
-        """End the connection. Calls that wait for an answer raise Unavailable."""
+        """End the connection without sending what is buffered. Calls that wait for an answer raise Unavailable."""
         if not self._closed:
             self._closed = True
             self._reading.cancel()
-            self._writer.close()
+            self._writer.transport.abort()
             for answer in self._waiting.values():
                 if not answer.done():
                     answer.set_exception(self._gone())

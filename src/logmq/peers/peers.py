@@ -56,6 +56,10 @@ class Peers:
         self._connecting: dict[Node, asyncio.Task[PeerLink]] = {}
         self._refused: dict[Node, tuple[float, PeerUnreachable]] = {}
         """When a broker was last unreachable, and the error. It is not tried again for a moment."""
+        self._reported: set[Node] = set()
+        """Unreachable brokers about which a warning has been logged."""
+        self._deadlines: dict[Node, asyncio.Timeout] = {}
+        """Of the attempts to connect."""
         self._loop = asyncio.get_running_loop()
         self._closed = False
 
@@ -66,6 +70,11 @@ class Peers:
         """
         try:
             return await (await self._link(node)).post(call, request, body)
+        except PeerUnreachable as error:
+            if node not in self._reported:
+                self._reported.add(node)
+                _log.warning("another broker cannot be reached", extra={"broker": node.node_id, "reason": str(error)})
+            raise
         except ConnectionError as error:
             raise PeerUnreachable(node.node_id, str(error)) from error
 
@@ -83,6 +92,22 @@ class Peers:
         """
         return await (await self.post(node, call, request, body)).answer(timeout_s)
 
+    async def wait_for_disconnect(self, node: Node) -> None:
+        """Connect to a broker if necessary, and return when the connection has ended.
+
+        Raises: PeerUnreachable, from the error of the attempt to connect. Unavailable: the cluster's secret is unknown.
+        """
+        await (await self._link(node)).wait_closed()
+
+    def disconnect(self, node: Node) -> None:
+        """End all calls to a broker that has left the cluster, and forget it."""
+        if (link := self._links.pop(node, None)) is not None:
+            link.close()
+        if (deadline := self._deadlines.get(node)) is not None and not deadline.expired():
+            deadline.reschedule(self._loop.time())
+        self._refused.pop(node, None)
+        self._reported.discard(node)
+
     async def close(self) -> None:
         """End all connections."""
         self._closed = True
@@ -99,35 +124,25 @@ class Peers:
             raise PeerUnreachable(node.node_id, "this broker is shutting down")
         refused_s, error = self._refused.get(node, (0.0, None))
         if error is not None and self._loop.time() - refused_s < PEER_RETRY_PAUSE_S:
-            raise error.again()
+            raise error.again() from error.__cause__
         if node not in self._connecting:
             self._connecting[node] = self._loop.create_task(self._connect(node))
         return await asyncio.shield(self._connecting[node])
 
     async def _connect(self, node: Node) -> PeerLink:
         try:
-            async with asyncio.timeout(PEER_CONNECT_TIME_MAX_S):
+            async with asyncio.timeout(PEER_CONNECT_TIME_MAX_S) as self._deadlines[node]:
                 link = self._links[node] = await self._open(node)
         except (OSError, EOFError, BadPeer, TimeoutError) as error:
-            reason = str(error) or "it does not answer"
-            if node not in self._refused:
-                _log.warning("another broker cannot be reached", extra={"broker": node.node_id, "reason": reason})
-            unreachable = PeerUnreachable(node.node_id, reason)
+            unreachable = PeerUnreachable(node.node_id, str(error) or "it does not answer")
             self._refused[node] = self._loop.time(), unreachable
             raise unreachable from error
         else:
             self._refused.pop(node, None)
-            self._forget_others(node)
+            self._reported.discard(node)
             return link
         finally:
-            del self._connecting[node]
-
-    def _forget_others(self, node: Node) -> None:
-        """Remove ended connections, and close those to former addresses of a broker."""
-        for other, link in list(self._links.items()):
-            if link.closed or (other.node_id == node.node_id and other != node):
-                link.close()
-                del self._links[other]
+            del self._connecting[node], self._deadlines[node]
 
     async def _open(self, node: Node) -> PeerLink:
         identity, context = await self._identity(), self._tls()

@@ -22,7 +22,7 @@ _log = logger("logmq.server")
 EXIT_SYNC_FAILED = 74
 """EX_IOERR of sysexits.h: the disk failed. A restart alone will not help, so a supervisor should not retry."""
 EXIT_TAKEN_OVER = 75
-"""EX_TEMPFAIL: this broker was declared dead and others lead its lanes. After a restart it gets lanes again."""
+"""EX_TEMPFAIL: this broker was declared dead and others lead its lanes. `logmq serve` then rejoins by itself."""
 
 T = TypeVar("T")
 
@@ -73,10 +73,7 @@ async def open_engine(
         fail(error, EXIT_SYNC_FAILED)
 
     def on_lost(error: BaseException) -> None:
-        _log.critical(
-            "this broker was declared dead by the cluster, so it exits; restart it to rejoin the cluster",
-            extra={"reason": str(error)},
-        )
+        _log.error("this broker is no longer a member of the cluster", extra={"reason": str(error)})
         fail(error, EXIT_TAKEN_OVER)
 
     if config.backup_restore and config.backup is None:
@@ -123,6 +120,13 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> Meta:
     from logmq.storage.cluster import engine as cluster  # noqa: PLC0415 - an extra
 
     return await cluster.open_meta(config, stack)
+
+
+async def check_cluster_services(config: Config) -> None:
+    """Check that the cluster's etcd and object store can be used. Raises: StartupError."""
+    from logmq.storage.cluster import engine as cluster  # noqa: PLC0415 - an extra
+
+    await cluster.check_services(config)
 
 
 async def unless_stopped(opening: Coroutine[Any, Any, T], stopping: asyncio.Event) -> T | None:

@@ -127,6 +127,6 @@ class Listener:
 def _refuse_at_once(accepted: socket.socket, refusal: RefusingProtocol) -> None:
     """Refuse a client that has shown no protocol."""
     with suppress(OSError):
-        accepted.send(refusal.line)
+        accepted.send(refusal.default_answer)
     accepted.close()
     refusal.connection_lost(None)

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 
 from logmq.broker.tables.routing import Peering
 from logmq.peers.handshake import PeerIdentity, certificate_hash
+from logmq.peers.liveness import Liveness
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService
 from logmq.server.tls import TlsContext
@@ -30,4 +31,5 @@ def make_peering(membership: Membership, tls: TlsContext | None, stack: AsyncExi
 
     peers = Peers(identity, context)
     stack.push_async_callback(peers.close)
+    stack.callback(Liveness(peers, membership).close)
     return Peering(peers, PeerService(identity, shown))

@@ -13,14 +13,39 @@ from time import thread_time
 from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
 from logmq.loading import own_the_collector
+from logmq.loops import new_loop
 from logmq.server.banner import banner_lines
 from logmq.server.descriptors import descriptor_limit, raise_descriptor_limit, with_connections_that_fit
 from logmq.server.host import Started
+from logmq.server.server import Server
 from logmq.storage.engine import LogStore
 
 _SWITCH_INTERVAL_S = 0.0002
 """With the default of 5 ms, the commit thread waits that long for a busy event loop to release the interpreter."""
 _REPEATED_SIGNAL_S = 1.0
+_CANCEL_AGAIN_S = 0.1
+
+
+def serve(config: Config) -> int:
+    """Run a broker until it stops for good; returns the exit code. Raises: StartupError."""
+    server = Server(config, OwnProcess())
+    while True:
+        with asyncio.Runner(loop_factory=new_loop) as runner:
+            exit_code = runner.run(server.run())
+            if (successor := server.successor()) is None:
+                return exit_code
+            runner.run(_cancel_other_tasks())
+        server = successor
+        gc.unfreeze()  # or the former broker, with its cache, would stay in memory
+        gc.collect()
+
+
+async def _cancel_other_tasks() -> None:
+    """Cancel what a broker has left behind, including the tasks that these start while they are cancelled."""
+    while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks, timeout=_CANCEL_AGAIN_S)
 
 
 class OwnProcess:

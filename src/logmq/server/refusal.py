@@ -49,11 +49,18 @@ class RefusingProtocol(asyncio.Protocol):
     """Answers the first bytes of a client, which show its protocol, and ignores the rest."""
 
     def __init__(
-        self, line: bytes, *, loop: asyncio.AbstractEventLoop, at_once: bool, on_end: Callable[[RefusingProtocol], None]
+        self,
+        line: bytes,
+        *,
+        loop: asyncio.AbstractEventLoop,
+        at_once: bool,
+        on_end: Callable[[RefusingProtocol], None],
+        assumes_text: bool = True,
     ) -> None:
-        """`on_end` is called once, when the client is gone."""
-        self.line = line
-        """The answer of the text protocol, also for a client that does not show its protocol."""
+        """`line` is the answer in the text protocol. `on_end` is called once, when the client is gone."""
+        self._line = line
+        self.default_answer = line if assumes_text else b""
+        """The answer for a client that does not show its protocol."""
         self.at_once = at_once
         """Whether there are too many to wait for what this one sends."""
         self._loop = loop
@@ -78,7 +85,7 @@ class RefusingProtocol(asyncio.Protocol):
 
     def eof_received(self) -> None:
         """The client has closed its side, which closes the connection."""
-        self._answer(WireProtocol.TEXT)
+        self._answer(None)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """The client is gone."""
@@ -88,19 +95,21 @@ class RefusingProtocol(asyncio.Protocol):
 
     def close(self) -> None:
         """Disconnect the client."""
-        self._answer(WireProtocol.TEXT)
+        self._answer(None)
         if self._transport is not None:
             self._transport.close()
 
-    def _answer(self, wire: WireProtocol) -> None:
+    def _answer(self, wire: WireProtocol | None) -> None:
         """Answer, and close our side. Closing both at once would reset the connection of a client that still sends."""
         if self._answered or self._transport is None:
             return
         self._answered = True
-        if wire is WireProtocol.HTTP:
-            self._transport.write(refusals.http_full(self.line, with_body=not self._prefix.startswith(b"HEAD ")))
+        if wire is None:
+            self._transport.write(self.default_answer)
+        elif wire is WireProtocol.HTTP:
+            self._transport.write(refusals.http_full(self._line, with_body=not self._prefix.startswith(b"HEAD ")))
         elif wire is WireProtocol.TEXT:
-            self._transport.write(self.line)
+            self._transport.write(self._line)
         elif wire is WireProtocol.TLS:
             self._transport.write(refusals.TLS_ALERT)
         if self._transport.can_write_eof():

@@ -7,6 +7,8 @@ start   engine -> broker -> listen
 serve   until the host asks to stop, a sync fails, or the cluster declares this broker dead
 stop    in a cluster, hand over what it leads -> accept no more connections
           -> give connections `drain_timeout_ms` to finish -> last checkpoint -> release
+
+A broker that was declared dead is replaced by its `successor`, see rejoining.py.
 """
 
 from __future__ import annotations
@@ -17,13 +19,16 @@ import time
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config
+from logmq.errors import LogMQError
 from logmq.loading import loading
 from logmq.log_relay import logger
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
-from logmq.server.engines import lock_directory, maintain, open_engine
+from logmq.server.engines import EXIT_TAKEN_OVER, lock_directory, maintain, open_engine, unless_stopped
 from logmq.server.host import Host, Started
 from logmq.server.sockets import address_of, bind_all, check_exposure
 from logmq.storage.engine import Engine
@@ -35,14 +40,20 @@ if TYPE_CHECKING:
 _log = logger("logmq.server")
 
 EXIT_OK = 0
+_EVICTED_DRAIN_TIMEOUT_S = 0.25
+
+_Running = tuple[list[socket.socket], Engine, BrokerCore, Clients]
 
 
 class Server:
     """A broker over one of the engines."""
 
-    def __init__(self, config: Config, host: Host) -> None:
+    def __init__(self, config: Config, host: Host, *, rejoins: bool = False) -> None:
+        """With `rejoins`, the start waits for the services of the cluster instead of failing without them."""
         self._config = config
         self._host = host
+        self._rejoins = rejoins
+        self._was_asked_to_stop = False
         self._tls: TlsContext | None = None
         self._stopping = asyncio.Event()
         self._exit_code = EXIT_OK
@@ -57,8 +68,8 @@ class Server:
         check_exposure(self._config)
         self._tls = _open_tls(self._config)
         async with AsyncExitStack() as stack:
-            self._host.listen_for_stop(self._stopping.set, stack)  # a stop may follow the banner at once
-            started = await self._start(stack)
+            self._host.listen_for_stop(self._stop, stack)  # a stop may follow the banner at once
+            started = await (self._start_again(stack) if self._rejoins else self._start(stack))
             if started is None:
                 return self._exit_code
             sockets, engine, broker, clients = started
@@ -76,21 +87,41 @@ class Server:
                 await engine.leave()  # clients are still served, and redirected to the new leaders
             await clients.close()
             maintenance.cancel()
-            await clients.drain(self._config.drain_timeout_ms / 1000, engine.give_up)
+            await clients.drain(self._drain_timeout_s(), engine.give_up)
         if self._exit_code == EXIT_OK:
             _log.info("stopped")
         return self._exit_code
 
-    async def _start(self, stack: AsyncExitStack) -> tuple[list[socket.socket], Engine, BrokerCore, Clients] | None:
+    def _drain_timeout_s(self) -> float:
+        """A broker that was declared dead no longer learns of new leaders, so requests need not wait for any."""
+        timeout_s = self._config.drain_timeout_ms / 1000
+        return min(timeout_s, _EVICTED_DRAIN_TIMEOUT_S) if self._exit_code == EXIT_TAKEN_OVER else timeout_s
+
+    def successor(self) -> Server | None:
+        """After `run`: a broker that rejoins the cluster at the same port, if this one was declared dead."""
+        if self._exit_code != EXIT_TAKEN_OVER or self._was_asked_to_stop:
+            return None
+        return Server(self._config, self._host, rejoins=True)
+
+    async def _start_again(self, stack: AsyncExitStack) -> _Running | None:
+        """As `_start`. If a service fails again meanwhile, the next attempt is left to a successor."""
+        from logmq.server.rejoining import give_up_attempt  # noqa: PLC0415 - a single broker does not load it
+
+        try:
+            return await self._start(stack)
+        except LogMQError as error:
+            await give_up_attempt(error)
+            self._exit_code = EXIT_TAKEN_OVER
+            return None
+
+    async def _start(self, stack: AsyncExitStack) -> _Running | None:
         """Start everything except accepting; `stack` releases it in reverse order. None: asked to stop meanwhile."""
         config, clock = self._config, self._host.clock
         directory = lock_directory(config, stack, self._host.descriptors_max())
         sockets = bind_all(config, stack)
         address = config.advertise or address_of(sockets[0])
-        if config.cluster is not None:
-            from logmq.server.connections import load_protocols  # noqa: PLC0415 - see `Clients`
-
-            await asyncio.to_thread(load_protocols)
+        if config.cluster is not None and not await self._prepare_to_join(sockets):
+            return None
         engine = await open_engine(config, address, stack, directory, self._stopping, self._fail, clock)
         if engine is None:
             return None
@@ -118,11 +149,26 @@ class Server:
             await clients.prepare()
         return sockets, engine, broker, clients
 
+    async def _prepare_to_join(self, sockets: list[socket.socket]) -> bool:
+        """Do what has to precede the announcement in a cluster. Returns False if asked to stop meanwhile."""
+        from logmq.server.connections import load_protocols  # noqa: PLC0415 - see `Clients`
+        from logmq.server.rejoining import wait_for_services  # noqa: PLC0415
+
+        self._config = replace(self._config, port=address_of(sockets[0])[1])  # for a successor, if it was 0
+        await asyncio.to_thread(load_protocols)
+        if self._rejoins:
+            await unless_stopped(wait_for_services(self._config, sockets, self._tls), self._stopping)
+        return not self._stopping.is_set()
+
     def _watch_tls_files(self, tls: TlsContext, stack: AsyncExitStack) -> None:
         """Reload changed certificate files until `stack` ends."""
         self._host.listen_for_reload(tls.reload, stack)
         watching = asyncio.create_task(tls.watch())
         stack.callback(watching.cancel)
+
+    def _stop(self) -> None:
+        self._was_asked_to_stop = True
+        self._stopping.set()
 
     def _fail(self, error: BaseException, exit_code: int) -> None:
         """Stop the broker, since nothing can be acknowledged any more."""

@@ -581,6 +581,15 @@ class Membership(Protocol):
         """
         ...
 
+    def suspect(self, node: Node) -> None:
+        """Report that a broker refuses connections. If it turns out to be dead, its partitions fail over at once."""
+        ...
+
+    @property
+    def outage(self) -> str | None:
+        """Which service of the cluster this broker cannot use at the moment, in words; None if all work."""
+        ...
+
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback` after any change to brokers, leaders, topics or anything else in `Meta`, whoever made it.
 

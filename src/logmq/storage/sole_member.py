@@ -31,6 +31,13 @@ class SoleMember:
         """See `Membership.leader`. The caller has made sure that the partition exists."""
         return self._node
 
+    def suspect(self, node: Node) -> None:
+        """See `Membership.suspect`. There is no other broker."""
+
+    @property
+    def outage(self) -> None:
+        """See `Membership.outage`."""
+
     def on_change(self, callback: Callable[[], None]) -> None:
         """See `Membership.on_change`. The callback is never called."""
 

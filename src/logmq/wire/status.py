@@ -15,6 +15,8 @@ class Status(StrEnum):
     """The broker is stopping: it finishes requests in progress and accepts no new ones."""
     FAILED = "failed"
     """A sync failed: nothing is acknowledged any more, and the process is about to exit."""
+    UNAVAILABLE = "unavailable"
+    """The broker cannot reach etcd or the object store of its cluster, and is waiting for it."""
 
 
 class BackupStatistics(Struct, frozen=True):

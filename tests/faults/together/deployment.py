@@ -35,7 +35,6 @@ PATIENCE_S = 120.0
 RETRY_STATUSES = {429, 503, 507}
 
 _OPERATOR = "root"
-_EXIT_LEASE_LOST = 75
 _FLAGS = (
     "--authentication=required",
     "--auto-create-topics=false",
@@ -138,12 +137,10 @@ class Deployment:
         process.stop()
 
     def supervise(self) -> None:
-        """Restart brokers that have exited because they lost their lease. Raises: AssertionError for other exits."""
+        """Check that no broker has exited. One that loses its lease rejoins by itself. Raises: AssertionError."""
         for node in self.nodes:
-            if node.process is not None and not node.process.is_running():
-                code = node.process.wait()
-                assert code == _EXIT_LEASE_LOST, f"a broker exited with {code}:\n{node.process.output.text[-3000:]}"
-                self.start(node)
+            if (process := node.process) is not None:
+                assert process.is_running(), f"a broker exited with {process.wait()}:\n{process.output.text[-3000:]}"
 
     def tracebacks(self) -> list[str]:
         """The log entries with a traceback, of all brokers that ever ran."""

@@ -195,5 +195,11 @@ class Brokers:
         self._stack.close()
 
 
+def await_rejoin(broker: BrokerProcess) -> None:
+    """Wait until a broker has lost its membership and is ready again, in the same process."""
+    broker.output.wait_for(r"(?s)rejoins the cluster.*ready on")
+    assert "Traceback" not in broker.output.text and "was destroyed" not in broker.output.text, broker.output.text
+
+
 def _port(address: str | None) -> int | None:
     return None if address is None else int(address.rpartition(":")[2])

@@ -37,6 +37,8 @@ class HttpProxy:
         self.fault = Fault.NONE
         self.delay_s = 0.0
         """How long each request waits before it is passed on."""
+        self.ignores_next_commit = False
+        """Whether the next write of a commit's object gets no answer, for as long as its client waits."""
         self.requests: Counter[str] = Counter()
         """How many came, by method."""
         self.faults: list[str] = []
@@ -65,6 +67,7 @@ class HttpProxy:
 class _Server(ThreadingHTTPServer):
     daemon_threads = True
     block_on_close = False
+    request_queue_size = 1024
 
     def __init__(self, proxy: HttpProxy, upstream: str, host: str) -> None:
         super().__init__((host, 0), _Handler)
@@ -77,12 +80,19 @@ class _Server(ThreadingHTTPServer):
 
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
     server: _Server
 
     def _answer(self) -> None:
         proxy = self.server.proxy
         proxy.requests[self.command] += 1
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        if proxy.ignores_next_commit and self.command == "PUT" and "/wal/" in self.path:
+            proxy.ignores_next_commit = False
+            proxy.faults.append(self.path)
+            self.rfile.read(1)  # returns when the client closes the connection
+            self.close_connection = True
+            return
         if proxy.fault is Fault.FREEZE:
             proxy.faults.append(self.path)
             while proxy.fault is Fault.FREEZE:

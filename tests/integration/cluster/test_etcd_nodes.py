@@ -10,13 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.etcd_nodes import COUNT, EtcdNodes
 from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.tcp_proxy import TcpProxy
 
 from logmq.config import Config
-from logmq.server.engines import EXIT_TAKEN_OVER
 from logmq.storage.cluster.lease import _ATTEMPTS, _RENEWALS
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import ServiceTimeout
@@ -113,24 +112,22 @@ async def test_a_broker_starts_with_any_two_nodes(nodes: EtcdNodes) -> None:
 
 @pytest.mark.long
 def test_the_majority_of_etcd_goes_and_comes_back(nodes: EtcdNodes, brokers: Brokers) -> None:
-    """For longer than a lease: the broker ends with its code, what is started again leads as soon as etcd answers."""
+    """For longer than a lease: the broker waits, and leads again as soon as etcd answers."""
     broker = brokers.start()
     broker.await_ready()
     with KafkaLoad(brokers.servers) as load:
         load.await_more(100)
         for node in nodes.nodes[1:]:
             node.kill()
-        assert broker.wait(20) == EXIT_TAKEN_OVER
+        broker.output.wait_for("rejoins the cluster")
         for node in nodes.nodes[1:]:
             node.launch()
         for node in nodes.nodes[1:]:
             node.await_port()
         back = time.monotonic()
-        with brokers.supervised():
-            load.await_more(100)
-            pause_s = time.monotonic() - back
-    print(f"producing again {pause_s:.1f} s after etcd was back")
-    assert pause_s < 20, "etcd gives leases their whole time again after an election"
+        await_rejoin(broker)
+        load.await_more(100)
+    print(f"producing again {time.monotonic() - back:.1f} s after etcd was back")
     load.audit()
 
 
@@ -153,7 +150,7 @@ def test_the_majority_of_etcd_is_away_for_a_moment(nodes: EtcdNodes, brokers: Br
 
 @pytest.mark.long
 def test_a_leader_whose_way_to_etcd_freezes(nodes: EtcdNodes, brokers: Brokers) -> None:
-    """Its connections stay, for longer than its lease: another takes over, and it ends; the audit is clean."""
+    """Its connections stay, for longer than its lease: another takes over, and it rejoins; the audit is clean."""
     with TcpProxy(nodes.addresses[0]) as proxy:
         first = brokers.start(etcd=proxy.address)
         first.await_ready()
@@ -164,7 +161,7 @@ def test_a_leader_whose_way_to_etcd_freezes(nodes: EtcdNodes, brokers: Brokers) 
             proxy.freeze()
             load.await_more(50)
             proxy.mend()
-            assert first.wait() == EXIT_TAKEN_OVER
+            await_rejoin(first)
             load.await_more(20)
         load.audit()
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.http_proxy import Fault, HttpProxy
 from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
@@ -69,6 +69,29 @@ def test_requests_freeze_for_longer_than_their_timeout(brokers: Brokers, proxy: 
         print(f"producing again {time.monotonic() - back:.1f} s after the object store was back")
     load.audit()
     assert broker.is_running()
+
+
+@pytest.mark.long
+def test_a_broker_that_cannot_reach_the_store_leaves_and_rejoins(
+    brokers: Brokers, proxy: HttpProxy, seaweed: Seaweed
+) -> None:
+    """The other broker takes all lanes, and nothing is lost. A single write without an answer is only repeated."""
+    cut_off, other = brokers.start(), brokers.start(variables={"AWS_ENDPOINT": seaweed.endpoint})
+    brokers.await_share(cut_off, other)
+    with KafkaLoad(brokers.servers) as load:
+        proxy.ignores_next_commit = True
+        assert cut_off.ask(b"CREATE wide 64")[0] == b"OK"
+        with cut_off.client(timeout_s=10) as client:  # the S3 client would give up after 30 s
+            assert all(client.ask(b"PRODUCE wide/%d x" % index).startswith(b"OK") for index in range(64))
+        assert proxy.faults
+        proxy.fault = Fault.FREEZE
+        assert all(one.startswith(b"OK") for one in other.ask(*(b"PRODUCE wide/%d y" % index for index in range(64))))
+        assert set(brokers.lanes().values()) == {other.port}
+        proxy.fault = Fault.NONE
+        await_rejoin(cut_off)
+        brokers.await_share(cut_off, other)
+        load.await_more(50)
+    load.audit()
 
 
 def test_an_idle_cluster_writes_nothing(brokers: Brokers, proxy: HttpProxy) -> None:

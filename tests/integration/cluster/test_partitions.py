@@ -10,14 +10,12 @@ from uuid import uuid4
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.etcd_nodes import EtcdNodes
 from tests.integration.cluster.http_proxy import HttpProxy
 from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.networks import OBJECTS, Networks
 from tests.integration.cluster.processes import Seaweed
-
-from logmq.server.engines import EXIT_TAKEN_OVER
 
 NODES = ["etcd0", "etcd1", "etcd2"]
 LEASE_S = 6
@@ -90,16 +88,17 @@ def what_etcd_answers(networks: Networks) -> None:
 def test_a_leader_that_cannot_reach_etcd_is_replaced(
     networks: Networks, brokers: Brokers, cut: Callable[[Networks], None]
 ) -> None:
-    """It ends with its code; the other leads after a lease; what either acknowledged is there once and in order."""
+    """The other leads after a lease, and it rejoins later; what either acknowledged is there once and in order."""
     first, _ = start_two(brokers, networks)
     with KafkaLoad(brokers.servers) as load:
         load.await_more(50)
         cut(networks)
         began = time.monotonic()
-        assert first.wait(20) == EXIT_TAKEN_OVER
+        first.output.wait_for("rejoins the cluster")
         load.await_more(50)
         print(f"paused for {load.longest_pause_since(began):.1f} s")
         networks.mend()
+        await_rejoin(first)
         load.await_more(20)
     load.audit()
 

@@ -8,12 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4
 
+import httpx
 import pytest
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.broker import BrokerProcess
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.text_load import Writer
-
-from logmq.server.engines import EXIT_TAKEN_OVER
+from tests.integration.kafka.driver import until
 
 
 @pytest.fixture
@@ -31,26 +32,39 @@ def brokers(own_etcd: Etcd, seaweed: Seaweed, tmp_path: Path) -> Iterator[Broker
 
 
 def test_etcd_is_killed_and_comes_back(brokers: Brokers, own_etcd: Etcd) -> None:
-    """On its data, within a lease: the leader goes on, and has acknowledged nothing that is gone."""
+    """The broker outlives its lease, tells clients why it cannot serve them, and rejoins without losing anything."""
     broker = brokers.start()
     broker.await_ready()
     with Writer() as writer:
         writer.broker = broker
         writer.await_count(20)
         own_etcd.kill()
-        time.sleep(1)
+        until(lambda: readiness(broker) == (503, "unavailable"))
+        broker.output.wait_for("rejoins the cluster")
+        assert readiness(broker) == (503, 503)
+        assert broker.ask(b"PRODUCE numbers x")[0].startswith(b"ERR UNAVAILABLE this broker cannot reach etcd")
         own_etcd.start()
-        deadline = time.monotonic() + 20
-        before = len(writer.acknowledged)
-        while broker.is_running() and len(writer.acknowledged) < before + 20 and time.monotonic() < deadline:
-            time.sleep(0.1)
-        if not broker.is_running():  # it could not know whether it still led
-            assert broker.wait() == EXIT_TAKEN_OVER
-            broker = brokers.start()
-            broker.await_ready()
-        writer.broker = broker
+        await_rejoin(broker)
         writer.await_count(20)
+    assert readiness(broker) == (200, "ready")
     writer.audit(broker)
+    broker.stop()
+
+
+def readiness(broker: BrokerProcess) -> tuple[int, object]:
+    """The status of `/readyz`, and the field `status` of its body."""
+    answer = httpx.get(f"http://127.0.0.1:{broker.port}/readyz")
+    return answer.status_code, answer.json()["status"]
+
+
+@pytest.mark.long
+def test_a_broker_that_waits_for_etcd_stops_on_sigterm(brokers: Brokers, own_etcd: Etcd) -> None:
+    """It exits with 0, and does not wait for etcd."""
+    broker = brokers.start()
+    broker.await_ready()
+    own_etcd.kill()
+    broker.output.wait_for("rejoins the cluster")
+    broker.stop()
 
 
 def test_the_object_store_freezes(brokers: Brokers, seaweed: Seaweed) -> None:

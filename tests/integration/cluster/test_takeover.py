@@ -8,11 +8,9 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd
 from tests.integration.cluster.text_load import Writer
-
-from logmq.server.engines import EXIT_TAKEN_OVER
 
 
 @pytest.fixture
@@ -30,21 +28,22 @@ def leader_and_other(brokers: Brokers) -> tuple[BrokerProcess, BrokerProcess]:
     return leader, other
 
 
-def test_a_killed_leader_is_taken_over(brokers: Brokers) -> None:
-    """kill -9 under load: the other broker serves all that was acknowledged, after its lease has ended."""
-    first, second = leader_and_other(brokers)
-    with Writer() as writer:
-        writer.broker = first
-        writer.await_count(20)
-        first.kill()
-        writer.broker = second
-        writer.await_count(10)
-    writer.audit(second)
+def test_a_killed_leader_is_taken_over_without_waiting_for_its_lease(etcd: Etcd, tmp_path: Path) -> None:
+    """kill -9 under load: the other broker serves all that was acknowledged. The lease lasts longer than the test."""
+    with Brokers(tmp_path, etcd.address, flags=["--cluster-lease-ms=300s"]) as brokers:
+        first, second = leader_and_other(brokers)
+        with Writer() as writer:
+            writer.broker = first
+            writer.await_count(20)
+            first.kill()
+            writer.broker = second
+            writer.await_count(10)
+        writer.audit(second)
 
 
 @pytest.mark.long
-def test_a_frozen_leader_finds_that_it_is_none_any_more(brokers: Brokers) -> None:
-    """SIGSTOP for longer than its lease: it acknowledges nothing afterwards, and ends with a code of its own."""
+def test_a_frozen_leader_is_replaced_and_rejoins(brokers: Brokers) -> None:
+    """SIGSTOP for longer than its lease: it acknowledges nothing afterwards, and rejoins by itself."""
     first, second = leader_and_other(brokers)
     with Writer() as writer:
         writer.broker = first
@@ -55,7 +54,7 @@ def test_a_frozen_leader_finds_that_it_is_none_any_more(brokers: Brokers) -> Non
             frozen.send(b"PRODUCE numbers from-the-dead\n")
             writer.await_count(10)
             first.signal(signal.SIGCONT)
-            assert first.wait() == EXIT_TAKEN_OVER
+            await_rejoin(first)
         writer.await_count(10)
     writer.audit(second)
     assert "declared dead" in first.output.text

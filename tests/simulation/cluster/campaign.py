@@ -1,7 +1,8 @@
 """A cluster's life under faults, from a seed.
 
-Brokers crash, freeze, stop, are drained and come back, with different clocks and small limits. Producers repeat what
-was not answered, readers remember what they read, an administrator changes topics, and an audit checks the result.
+Brokers crash, freeze, stop, are drained and come back, with different clocks and small limits. Firewalls separate them
+from each other and from the object store. Producers repeat what was not answered, readers remember what they read, an
+administrator changes topics, and an audit checks the result.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from random import Random
 from tests.batches import with_producer
 from tests.simulation.cluster.administrator import Administrator
 from tests.simulation.cluster.machine import Machine, make_member
+from tests.simulation.cluster.network import Network
 from tests.simulation.cluster.sweeper import sweep
 from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Faults, Link, World
@@ -25,7 +27,7 @@ from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, Throttled, Una
 from logmq.model import Format, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.records import BatchRecord, decode, encode
-from logmq.storage.cluster import maintenance, moves, pipeline, plan, segments, store, takeover
+from logmq.storage.cluster import maintenance, moves, outage, pipeline, plan, segments, store, takeover
 from logmq.storage.cluster.formats import (
     BROKERS,
     CHECKPOINTS,
@@ -44,7 +46,7 @@ from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, Appended, ProducerBatch
 
-SHORT_SEEDS = (0, 2, 3, 8, 14, 18, 28)
+SHORT_SEEDS = (0, 2, 3, 8, 14, 18, 30, 41)
 SHORT_S = 30.0
 """The runs that `make test` makes, and how long they last: together they show every planted bug."""
 
@@ -70,13 +72,15 @@ def topics() -> dict[str, bytes]:
 
 
 class Errors(logging.Handler):
-    """Every error that the engine logs is a violation, as nothing is damaged here."""
+    """Every error that the engine logs is a violation, as nothing is damaged here. Outages are real."""
 
     def __init__(self, violations: list[str]) -> None:
         super().__init__(logging.ERROR)
         self._violations = violations
 
     def emit(self, record: logging.LogRecord) -> None:
+        if record.name == outage.__name__:
+            return
         error = record.exc_info[1] if record.exc_info else getattr(record, "reason", "")
         self._violations.append(f"{record.getMessage()}: {error!r}")
 
@@ -146,7 +150,8 @@ class Campaign:
         self._length_s = length_s
         hard = self.random.random()
         slow = self.random.choice([0.0, 0.01, 0.05])
-        self.faults = Faults(0.03 * hard, 0.03 * hard, 0.1, 0.05, slow * hard, 0.1 * hard)
+        self.faults = Faults(0.03 * hard, 0.03 * hard, 0.1, 0.05, slow * hard, 0.1 * hard, 0.02 * hard)
+        self._network = Network()
         self._machines: list[Machine] = []
 
     async def run(self) -> Ledger:
@@ -166,8 +171,8 @@ class Campaign:
         self.world.commit({}, topics(), ())
         count = self.random.choice([2, 3, 3, 4])
         self._machines = [
-            Machine(number, self.random, self._link, self.ledger.violations) for number in range(count)
-        ]  # fmt: skip
+            Machine(number, self.random, self._link, self._network, self.ledger.violations) for number in range(count)
+        ]
         administrator = Administrator(
             self.random, self.ledger.violations, self._any, self._send, self._leading, self._empty
         )
@@ -176,6 +181,7 @@ class Campaign:
         clients = [
             *(asyncio.ensure_future(self._produce(number)) for number in range(1, 5)),
             *(asyncio.ensure_future(self._write(number)) for number in range(2)),
+            asyncio.ensure_future(self._separate()),
             asyncio.ensure_future(self._read()),
             asyncio.ensure_future(self._trim()),
             asyncio.ensure_future(administrator.run()),
@@ -197,6 +203,7 @@ class Campaign:
                 raise error
         await asyncio.sleep(60)  # what is still on its way arrives
         await self._audit(administrator)
+        self.ledger.violations += self.world.violations
         return self.ledger
 
     async def _drain(self) -> None:
@@ -210,6 +217,27 @@ class Campaign:
                 await asyncio.sleep(self.random.uniform(0, 20))
                 if self.random.random() < 0.7:
                     self.world.commit({}, {}, [mark])
+
+    async def _separate(self) -> None:
+        """Firewalls come and go: between two brokers, in front of one, or in front of the object store."""
+        while True:
+            await asyncio.sleep(self.random.uniform(5, 30))
+            one, other = self.random.sample(self._machines, 2)
+            where = self.random.choice(["pair", "pair", "broker", "store for one", "store for all"])
+            if where == "pair":
+                self._network.block(one.number, other.number)
+                error = self.random.choice([ConnectionRefusedError, TimeoutError])
+                self._network.block(other.number, one.number, error)
+            for machine in self._machines:
+                if where == "broker":
+                    self._network.block(machine.number, one.number)
+                machine.cut_off_from_store(where == "store for all" or (where == "store for one" and machine is one))
+            try:
+                await asyncio.sleep(self.random.uniform(1, 12))
+            finally:
+                self._network.heal()
+                for machine in self._machines:
+                    machine.cut_off_from_store(False)
 
     async def _await_leaders(self) -> None:
         """Without further faults, each lane must soon be led by the right broker and by no other, and accept

@@ -9,11 +9,13 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 
+from tests.simulation.cluster.network import Connections, Network
 from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Link, LinkObjects
 
 from logmq.config import Config
 from logmq.errors import LogMQError, NotLeader, Unavailable
+from logmq.peers.liveness import Liveness
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.leadership import Leadership
@@ -44,7 +46,9 @@ def make_member(
 class Machine:
     """Its broker works, crashes, freezes, is cut off and stops; `link` connects it to the services."""
 
-    def __init__(self, number: int, random: Random, make_link: Callable[[], Link], violations: list[str]) -> None:
+    def __init__(
+        self, number: int, random: Random, make_link: Callable[[], Link], network: Network, violations: list[str]
+    ) -> None:
         self.calm = asyncio.Event()
         """No further faults: the broker lives until `over`."""
         self.over = False
@@ -54,23 +58,25 @@ class Machine:
         self.node_ids: list[int] = []
         """The incarnations of its brokers."""
         self.starts = 0
-        self._number = number
+        self.number = number
         self._random = random
         self._make_link = make_link
+        self._network = network
         self._violations = violations
-        self._link: Link | None = None
+        self._is_store_cut_off = False
+        self.link: Link | None = None
         self._presence: Presence | None = None
         self._clock = LoopClock(asyncio.get_running_loop(), random.choice([-3_600_000, 0, 0, 3_600_000]))
 
     async def run(self) -> None:
         """Run one broker after another."""
         while not self.over:
-            life = asyncio.ensure_future(self._live())
+            life = asyncio.ensure_future(self.live())
             calm = asyncio.ensure_future(self.calm.wait())
             ending = asyncio.ensure_future(self._end_somehow(life))
             await asyncio.wait([calm, ending], return_when=asyncio.FIRST_COMPLETED)
-            if self._link is not None:
-                self._link.thaw()
+            if self.link is not None:
+                self.link.thaw()
             while self.calm.is_set() and not self.over and not life.done():
                 await asyncio.wait([life], timeout=1)
             for task in (calm, ending):
@@ -80,17 +86,16 @@ class Machine:
             error = None if life.cancelled() else life.exception()
             if error is not None:
                 self._violations.append(f"broker {self.incarnation} ended: {error!r}")
-            self.member = None
             await asyncio.sleep(self._random.uniform(0, 5))
 
     async def _end_somehow(self, life: asyncio.Task[None]) -> None:
         random = self._random
         ending = random.choice(["crash", "freeze", "lose", "stop", "stop", "work", "work"])
         await asyncio.wait([life], timeout=random.uniform(2, 25))
-        if ending == "freeze" and self._link is not None:
-            self._link.freeze()
+        if ending == "freeze" and self.link is not None:
+            self.link.freeze()
             await asyncio.sleep(random.uniform(1, 15))
-            self._link.thaw()
+            self.link.thaw()
         elif ending == "stop" and self.member is not None:
             await asyncio.wait([asyncio.ensure_future(self._stop(self.member))], timeout=random.uniform(0, 30))
         if ending == "work" and not life.done():
@@ -104,10 +109,18 @@ class Machine:
             with suppress(ServiceTimeout):
                 await self._presence.withdraw()
 
-    async def _live(self) -> None:
+    def cut_off_from_store(self, is_cut_off: bool) -> None:
+        self._is_store_cut_off = is_cut_off
+        if self.link is not None:
+            self.link.is_store_cut_off = is_cut_off
+
+    async def live(self) -> None:
+        """Run one broker until it is declared dead. As a real one, it starts only if it reaches the store."""
+        while self._is_store_cut_off:  # noqa: ASYNC110 - it polls, too
+            await asyncio.sleep(0.5)
         self.starts += 1
-        self.incarnation = f"{self._number}-{self.starts}"
-        link = self._link = self._make_link()
+        self.incarnation = f"{self.number}-{self.starts}"
+        link = self.link = self._make_link()
         lost = asyncio.Event()
         try:
             numbers = ClusterMeta(link, self.incarnation, {}, CONFIG, self._clock)
@@ -121,25 +134,32 @@ class Machine:
             link, self.incarnation, node_id, presence, self._clock, partial(self._lost, lost, self.incarnation)
         )
         renewing = asyncio.ensure_future(_renew(presence, lost))
+        standing_by = asyncio.ensure_future(member.stand_by())
+        self._network.listen(self.incarnation, self.number)
+        liveness = Liveness(Connections(self._network, self.number), member.membership)
         serving = asyncio.ensure_future(self._serve(member, link))
         ended = asyncio.ensure_future(lost.wait())
         try:
-            await asyncio.wait([ended, serving], return_when=asyncio.FIRST_COMPLETED)
-            if serving.done():
-                serving.result()
-            else:
+            done, _ = await asyncio.wait([ended, serving, standing_by], return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+            if not serving.done():
                 member.store.lose_presence()
         finally:
-            for task in [renewing, serving, ended, *member._tasks]:
+            self.member = None
+            self._network.close(self.incarnation)
+            liveness.close()
+            member.suspicions.close()
+            for task in [renewing, standing_by, serving, ended, *member._tasks]:
                 task.cancel()
             member.store.pipeline._committing.cancel()  # a crash: what is under way ends where it is
 
     def _lost(self, lost: asyncio.Event, incarnation: str, error: BaseException) -> None:
         """Handle `on_failure`, which must not happen to a broker whose key exists. One that has ended may report it
         late, while the next one runs."""
-        assert self._link is not None
-        self._link.world.expire(asyncio.get_running_loop().time())
-        if not lost.is_set() and BROKERS + incarnation in self._link.world.values:
+        assert self.link is not None
+        self.link.world.expire(asyncio.get_running_loop().time())
+        if not lost.is_set() and BROKERS + incarnation in self.link.world.values:
             self._violations.append(f"broker {incarnation} lives, and lost its lanes: {error!r}")
         lost.set()
 

@@ -259,35 +259,34 @@ def the_heads_are_read_before_the_dead_are_known(patch: pytest.MonkeyPatch) -> N
 
 def a_lane_is_begun_with_old_knowledge_of_topics(patch: pytest.MonkeyPatch) -> None:
     """The topics are not refreshed before a lane is begun, although its former leader may just have dropped one."""
-    whole, refresh = ClusterMember._look, ClusterMeta.refresh
-    expecting: WeakSet[ClusterMeta] = WeakSet()
+    look, refresh = ClusterMember._look, ClusterMeta.refresh
+    without_lanes: WeakSet[ClusterMeta] = WeakSet()
 
-    async def look(self: ClusterMember) -> bool:
-        expects = await whole(self)
-        (expecting.add if expects else expecting.discard)(self.meta)
-        return expects
+    async def look_only(self: ClusterMember) -> None:
+        await look(self)
+        (without_lanes.discard if self.store.partitions.lanes else without_lanes.add)(self.meta)
 
-    async def seldom(self: ClusterMeta) -> bool:
-        return self not in expecting and await refresh(self)
+    async def only_with_lanes(self: ClusterMeta) -> bool:
+        return self not in without_lanes and await refresh(self)
 
-    patch.setattr(ClusterMember, "_look", look)
-    patch.setattr(ClusterMeta, "refresh", seldom)
+    patch.setattr(ClusterMember, "_look", look_only)
+    patch.setattr(ClusterMeta, "refresh", only_with_lanes)
 
 
 PLANTED: dict[Plant, int] = {
-    a_lane_is_begun_with_old_knowledge_of_topics: 28,
+    a_lane_is_begun_with_old_knowledge_of_topics: 41,
     the_heads_are_read_before_the_dead_are_known: 14,
     lanes_are_taken_from_brokers_that_live: 3,
-    lanes_are_given_away_with_commits_under_way: 3,
-    a_drop_is_over_when_one_leader_has_done_its_part: 2,
+    lanes_are_given_away_with_commits_under_way: 2,
+    a_drop_is_over_when_one_leader_has_done_its_part: 14,
     others_are_not_asked_what_they_reach: 8,
-    what_is_under_way_is_not_listed: 18,
+    what_is_under_way_is_not_listed: 3,
     a_change_of_topics_may_be_carried_out_twice: 18,
-    heads_are_not_compared: 0,
+    heads_are_not_compared: 2,
     heads_are_not_taken: 8,
-    acknowledged_before_the_transaction: 3,
+    acknowledged_before_the_transaction: 30,
     a_lost_answer_is_taken_for_a_failure: 0,
-    living_incarnations_are_collected: 8,
+    living_incarnations_are_collected: 3,
     names_are_used_again: 3,
     a_checkpoint_is_named_before_it_is_written: 0,
 }
@@ -301,7 +300,7 @@ QUICK = (
     a_checkpoint_is_named_before_it_is_written,
 )
 """Those that `make test` plants. The others take it several seconds each."""
-SLOW = {heads_are_taken_as_they_were_seen: 0, producers_are_forgotten_by_their_own_clock: 97}
+SLOW = {heads_are_taken_as_they_were_seen: 0, producers_are_forgotten_by_their_own_clock: 33}
 """Bugs that need longer runs to show, with their seeds."""
 
 

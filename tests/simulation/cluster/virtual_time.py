@@ -9,6 +9,9 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
+_LAST_TURNS = 10
+"""Turns of the loop for cancelled tasks to end; nested task groups need several."""
+
 
 class _Selector(selectors.SelectSelector):
     """Advances the loop's time instead of waiting."""
@@ -57,5 +60,6 @@ def run(main: Coroutine[Any, Any, T]) -> T:
     finally:
         for task in asyncio.all_tasks(loop):
             task.cancel()
-        loop.run_until_complete(asyncio.sleep(0))
+        for _ in range(_LAST_TURNS):
+            loop.run_until_complete(asyncio.sleep(0))
         loop.close()

@@ -12,9 +12,12 @@ from random import Random
 from typing import Any, TypeVar
 
 from logmq.model import Octets
+from logmq.storage.cluster.formats import WAL
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, ObjectMissing, ServiceTimeout, StoredValue
 
 T = TypeVar("T")
+
+_TIMEOUT_S = 5.0
 
 
 @dataclass
@@ -31,11 +34,18 @@ class World:
     """The time at which each leased key expires."""
     watchers: list[Callable[[str], None]] = field(default_factory=list)
     """Each is called with the name of every key that changes."""
+    unwatched: str | None = None
+    """The prefix of keys whose changes no watch reports."""
+    written_again: set[str] = field(default_factory=set)
+    """Deleted objects that a late write has brought back."""
+    violations: list[str] = field(default_factory=list)
+    _checksums: dict[str, int] = field(default_factory=dict)
 
     def changed(self, *keys: str) -> None:
-        for watcher in self.watchers:
-            for key in keys:
-                watcher(key)
+        for key in keys:
+            if self.unwatched is None or not key.startswith(self.unwatched):
+                for watcher in self.watchers:
+                    watcher(key)
 
     def expire(self, now: float) -> None:
         for key in [key for key, end in self.leases.items() if end <= now]:
@@ -59,10 +69,12 @@ class World:
         return self.revision
 
     def put(self, name: str, data: bytes) -> None:
-        assert self.objects.get(name, data) == data, f"{name} was written with other bytes"
-        if name not in self.deleted:  # a late repetition of a write must not bring back what was collected
-            self.objects[name] = data
-            self.written.setdefault(name, asyncio.get_running_loop().time())
+        if self._checksums.setdefault(name, hash(data)) != hash(data):
+            self.violations.append(f"{name} was written with other bytes")  # its caller may be gone by now
+        if name in self.deleted:
+            self.written_again.add(name)
+        self.objects[name] = data
+        self.written.setdefault(name, asyncio.get_running_loop().time())
 
     def names(self, prefix: str, *, late: bool) -> list[str]:
         """The names of objects; with `late` as they were a moment ago."""
@@ -92,10 +104,15 @@ class Faults:
     """A delay of up to 20 s."""
     late_list: float = 0.0
     """A list of objects without the newest."""
+    late_commit: float = 0.0
+    """The write of a commit's object arrives up to 20 s late."""
+    store_delay_s: float = 0.0
+    """Not a probability: the time that each request to the object store takes in addition."""
 
     def heal(self) -> None:
         """Stop all faults."""
         self.lost_reply = self.lost_request = self.repeated_put = self.long_delay = self.late_list = 0.0
+        self.late_commit = 0.0
         self.delay_max_s = 0.001
 
 
@@ -106,6 +123,9 @@ class Link:
         self.world = world
         self.random = random
         self.faults = faults
+        self.is_store_cut_off = False
+        self.next_commit_delay_s = 0.0
+        """How late the next write of a commit's object arrives."""
         self._open = asyncio.Event()
         self._open.set()
         self._tasks: set[asyncio.Future[Any]] = set()
@@ -116,14 +136,20 @@ class Link:
     def thaw(self) -> None:
         self._open.set()
 
-    async def _call(self, act: Callable[[], T], *, may_repeat: bool = False) -> T:
+    async def call_store(self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
+        if self.is_store_cut_off:
+            await asyncio.sleep(_TIMEOUT_S)
+            raise ServiceTimeout("the store cannot be reached")
+        return await self._call(act, self.faults.store_delay_s + late_s, may_repeat=may_repeat)
+
+    async def _call(self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
         await self._open.wait()
-        task = asyncio.ensure_future(self._travel(act, may_repeat=may_repeat))
+        task = asyncio.ensure_future(self._travel(act, late_s, may_repeat=may_repeat))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the caller may be gone
         try:
-            async with asyncio.timeout(5.0):  # not wait_for, which before Python 3.12 may swallow a cancellation
+            async with asyncio.timeout(_TIMEOUT_S):  # not wait_for, which before Python 3.12 may swallow a cancellation
                 answer = await asyncio.shield(task)
         except TimeoutError:
             raise ServiceTimeout("no answer in time") from None
@@ -132,10 +158,10 @@ class Link:
             raise ServiceTimeout("the answer was lost")
         return answer
 
-    async def _travel(self, act: Callable[[], T], *, may_repeat: bool) -> T:
+    async def _travel(self, act: Callable[[], T], late_s: float, *, may_repeat: bool) -> T:
         if self.random.random() < self.faults.lost_request:
             raise ServiceTimeout("the request was lost")
-        await asyncio.sleep(self._delay())
+        await asyncio.sleep(self._delay() + late_s)
         self.world.expire(asyncio.get_running_loop().time())
         result = act()
         if may_repeat and self.random.random() < self.faults.repeated_put:
@@ -230,15 +256,20 @@ class LinkObjects:
 
     async def put(self, name: str, *parts: Octets) -> None:
         data = b"".join(parts)
-        await self._link._call(lambda: self._link.world.put(name, data), may_repeat=True)
+        link, late_s = self._link, 0.0
+        if name.startswith(WAL):
+            late_s, link.next_commit_delay_s = link.next_commit_delay_s, 0.0
+            if link.faults.late_commit and link.random.random() < link.faults.late_commit:
+                late_s = link.random.uniform(0, 20)
+        await link.call_store(lambda: link.world.put(name, data), late_s, may_repeat=True)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        return await self._link._call(lambda: self._link.world.get(name, start, size))
+        return await self._link.call_store(lambda: self._link.world.get(name, start, size))
 
     async def names(self, prefix: str) -> list[str]:
         late = self._link.random.random() < self._link.faults.late_list
-        return await self._link._call(lambda: self._link.world.names(prefix, late=late))
+        return await self._link.call_store(lambda: self._link.world.names(prefix, late=late))
 
     async def delete(self, names: Iterable[str]) -> None:
         gone = list(names)
-        await self._link._call(lambda: self._link.world.delete(gone))
+        await self._link.call_store(lambda: self._link.world.delete(gone))

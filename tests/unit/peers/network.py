@@ -87,6 +87,8 @@ class Network:
 class Membership:
     """The membership as one broker knows it."""
 
+    outage = None
+
     def __init__(self, network: Network, node: Node) -> None:
         self._network = network
         self.node = node

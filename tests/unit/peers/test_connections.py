@@ -19,6 +19,7 @@ from logmq.limits import PEER_HEADER_SIZE_MAX
 from logmq.peers import MAGIC, handshake, peers
 from logmq.peers.handshake import PeerIdentity
 from logmq.peers.link import Procedure
+from logmq.peers.liveness import Liveness
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService, Reply
 from logmq.storage.engine import Node
@@ -312,3 +313,44 @@ def test_a_connection_that_is_reset_during_the_handshake_is_an_ordinary_loss() -
                 await handshake.server_handshake(reader, writer, PeerIdentity(2, SECRET), b"")
 
     uvloop.run(shake_hands())
+
+
+class Members:
+    """A membership whose other broker comes and goes as the test says."""
+
+    def __init__(self, other: Node) -> None:
+        self.node, self.others = Node(1, "127.0.0.1", 0), [other]
+        self.suspects: asyncio.Queue[Node] = asyncio.Queue()
+        self.suspect = self.suspects.put_nowait
+
+    def nodes(self) -> list[Node]:
+        return [self.node, *self.others]
+
+    def on_change(self, callback: Callable[[], None]) -> None:
+        self.changed = callback
+
+
+async def test_a_broker_is_suspected_as_soon_as_it_refuses_connections() -> None:
+    """No call to it is needed for that."""
+    async with listening() as answerer:
+        asking, members = caller(), Members(answerer.node)
+        liveness = Liveness(asking, members)
+        await asking.ask(answerer.node, ECHO, Words("connected"))
+        assert members.suspects.empty()
+    assert await asyncio.wait_for(members.suspects.get(), 30) == answerer.node
+    liveness.close()
+    await asking.close()
+
+
+async def test_calls_end_when_their_broker_leaves_the_cluster() -> None:
+    """They do not wait for their timeout, although the connection of a frozen broker stays open."""
+    async with listening() as answerer:
+        asking, members = caller(), Members(answerer.node)
+        liveness = Liveness(asking, members)
+        hanging = await asking.post(answerer.node, HANG, Words(""))
+        members.others = []
+        members.changed()
+        with pytest.raises(Unavailable, match="has ended"):
+            await hanging.answer()
+        liveness.close()
+        await asking.close()

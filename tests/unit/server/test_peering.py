@@ -26,6 +26,12 @@ class Known:
     def __init__(self, node_id: int) -> None:
         self.node = Node(node_id, "127.0.0.1", 0)
 
+    def nodes(self) -> list[Node]:
+        return [self.node]
+
+    def on_change(self, callback: object) -> None:
+        """Nothing changes."""
+
     async def secret(self) -> bytes:
         return bytes(32)
 

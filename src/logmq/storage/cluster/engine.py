@@ -50,6 +50,7 @@ _RESTORE_TIMEOUT_S = 10.0
 """How long a start waits for brokers of an old snapshot of etcd, beyond their leases."""
 _ELECTION_TIMEOUT_S = 15.0
 """How long a start waits for etcd to elect a leader, as is likely when a machine has just died."""
+_PROBE_TIMEOUT_S = 10.0
 _EVERY_INTERFACE = ("0.0.0.0", "::")
 
 
@@ -70,7 +71,7 @@ class ClusterEngine:
         """Join the cluster and lead the lanes without a leader; `stack` undoes it.
 
         `address` is where others reach this broker. `on_lost` is called on the event loop when it has been declared
-        dead: the process should exit. Raises: StartupError.
+        dead: it should shut down. Raises: StartupError.
         """
         if config.cluster is None or config.objects is None:
             raise StartupError("a cluster needs both --cluster etcd://... and --objects s3://...")
@@ -86,6 +87,7 @@ class ClusterEngine:
         member = ClusterMember(leadership, objects, node, config, SYSTEM_CLOCK, on_lost)
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
         stack.push_async_callback(_withdraw, leadership, presence, renewing)
+        stack.callback(asyncio.create_task(member.stand_by()).cancel)
         stack.push_async_callback(member.store.close)
         stack.push_async_callback(member.close)
         with _failing_the_start("the cluster cannot be read"):
@@ -103,6 +105,17 @@ class ClusterEngine:
     def give_up(self) -> None:
         """See `Engine.give_up`."""
         self._member.store.pipeline.give_up()
+
+
+async def check_services(config: Config) -> None:
+    """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
+    assert config.cluster is not None and config.objects is not None
+    await (await EtcdKeys.connect(config.cluster)).close()
+    try:
+        async with asyncio.timeout(_PROBE_TIMEOUT_S):
+            await connect(config.objects)
+    except TimeoutError as error:
+        raise StartupError(f"the object store at {config.objects} does not answer") from error
 
 
 async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
@@ -172,6 +185,8 @@ async def _keep(presence: Presence, lease_s: float, store: ClusterStore) -> None
 
 
 async def _withdraw(leadership: Leadership, presence: Presence, renewing: asyncio.Task[None]) -> None:
+    if renewing.done():  # the lease has expired, or etcd is away and would only keep this broker waiting
+        return
     renewing.cancel()
     with suppress(ServiceTimeout):
         await presence.withdraw()

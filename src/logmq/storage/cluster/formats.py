@@ -3,7 +3,10 @@
 In the key store, under the cluster's prefix:
 
     brokers/<incarnation>     JSON: node id, address, version; exists while that process lives
-    drains/<incarnation>      marks a broker that is to lead nothing
+    drains/<incarnation>      marks a broker that is to lead nothing; empty, or `stopping`
+    suspects/<incarnation>    marks a broker that seems to have crashed, see suspicion.py
+    stalled/<incarnation>     marks a broker that cannot reach the object store, see outage.py
+    moved                     empty; written whenever lanes change hands, so that brokers can watch for that
     lanes/<lane>              the lane's head (`Head`), which only transactions change
     changes/<incarnation>     identifies that broker's last change of topics or entries, see meta.py
     secret                    32 random bytes that the brokers of the cluster share
@@ -17,8 +20,9 @@ In the object store:
     packs/<incarnation>/<number>       bytes of many small logs, collected from many commits
     cluster                            the cluster that the objects belong to, see identity.py
     acknowledged/<incarnation>/<number>    what the keys must know, see acknowledged.py
+    probe/<name>                       exists for a moment, to test whether the store can be written
 
-An incarnation is one start of a process. It numbers its objects, so no name is used twice. The objects of `wal/` and
+An incarnation is one start of a broker. It numbers its objects, so no name is used twice. The objects of `wal/` and
 `checkpoints/`:
 
     +-------+-------------+------------+-----------------+------+
@@ -65,6 +69,10 @@ PREFIX_SIZE = _PREFIX.size
 BROKERS = "brokers/"
 CHANGES = "changes/"
 DRAINS = "drains/"
+STOPPING = b"stopping"
+SUSPECTS = "suspects/"
+STALLED = "stalled/"
+MOVED = "moved"
 LANES = "lanes/"
 SECRET = "secret"
 TOPICS = "topics/"
@@ -75,6 +83,7 @@ CHECKPOINTS = "checkpoints/"
 SEGMENTS = "segments/"
 PACKS = "packs/"
 ACKNOWLEDGED = "acknowledged/"
+PROBES = "probe/"
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 
 from logmq.log_relay import logger
-from logmq.storage.cluster.formats import BROKERS, Head, decode_head, encode_head, head_key, successor
+from logmq.storage.cluster.formats import BROKERS, MOVED, Head, decode_head, encode_head, head_key, successor
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Keys, Presence, ServiceTimeout, until_answered
 
 _log = logger(__name__)
@@ -124,7 +124,7 @@ class Leadership:
         was given away because one of the two brokers is gone. Retries until the outcome is known.
         """
         heads = {lane: successor(self.heads[lane], receiver) for lane in lanes}
-        puts = {head_key(lane): encode_head(head) for lane, head in heads.items()}
+        puts = {head_key(lane): encode_head(head) for lane, head in heads.items()} | {MOVED: b""}
         expected = self._expected(lanes) | {BROKERS + receiver: receiver_revision}
         while True:
             revision: int | None = None

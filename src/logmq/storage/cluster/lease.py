@@ -25,6 +25,7 @@ async def renew(presence: Presence, lease_s: float) -> None:
     """
     clock = asyncio.get_running_loop()
     last = due = clock.time()
+    reported = None
     while True:
         asked = clock.time()
         left = last + lease_s - asked
@@ -38,9 +39,10 @@ async def renew(presence: Presence, lease_s: float) -> None:
             last, pause_s = asked, lease_s / _RENEWALS
             due = clock.time() + pause_s
         except (ServiceTimeout, TimeoutError) as error:
-            _log.warning(
-                "cannot renew this broker's etcd lease", extra={"reason": str(error) or "the lease has expired"}
-            )
+            if reported != last:  # once for each outage
+                reason = str(error) or "the lease has expired"
+                _log.warning("cannot renew this broker's etcd lease", extra={"reason": reason})
+            reported = last
             pause_s = lease_s / _ATTEMPTS
             due = asked + min(timeout_s, lease_s / 2) + pause_s  # no attempt takes longer if this process runs
         await asyncio.sleep(pause_s)

@@ -1,9 +1,8 @@
 """What a broker does by itself as a member of a cluster: take lanes, read them, give them away, and finish drops.
 
-It watches the keys of brokers and drains, and the version of topics and entries, and reads the new state as soon as one
-of them changes. The heads of lanes change with every commit of every broker, so they are polled instead: twice a
-second, and more often while lanes are about to be handed over, as nobody serves them in the meantime. A poll also finds
-whatever a broken watch has missed.
+It watches the keys of brokers and drains, the key that is written when lanes change hands, and the version of topics
+and entries, and reads the new state as soon as one of them changes. It also polls twice a second, which finds whatever
+a broken watch has missed, and the moves of earlier versions, which do not write that key.
 """
 
 from __future__ import annotations
@@ -18,13 +17,26 @@ from logmq.config import Config
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
 from logmq.storage.cluster.drops import finish_drops
-from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, DRAINS, FIRST_LANE
+from logmq.storage.cluster.formats import (
+    BROKERS,
+    CHANGES,
+    COUNTERS,
+    DRAINS,
+    FIRST_LANE,
+    MOVED,
+    STALLED,
+    STOPPING,
+    SUSPECTS,
+)
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.membership import ClusterMembership
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.moves import Mover, Moves
-from logmq.storage.cluster.services.services import Objects, ServiceTimeout, StoredValue, until_answered
+from logmq.storage.cluster.outage import StoreWatch
+from logmq.storage.cluster.services.hedging import HedgedObjects
+from logmq.storage.cluster.services.services import Objects, ServiceTimeout, StoredValue, follow, until_answered
 from logmq.storage.cluster.store import ClusterStore
+from logmq.storage.cluster.suspicion import Suspicions
 from logmq.storage.cluster.takeover import MalformedObject, ObjectMissing, take
 from logmq.storage.cluster.view import ClusterView, look
 from logmq.storage.engine import Node
@@ -32,7 +44,8 @@ from logmq.storage.engine import Node
 _log = logger(__name__)
 
 LOOK_INTERVAL_S = 0.5
-_QUICK_INTERVAL_S = 0.05
+_OPEN_POLL_S = 0.1
+_LEAVE_POLL_S = 0.05
 _REFRESH_PAUSE_FACTOR = 4
 """After reading all topics, pause for this many times as long, so that a burst of changes leaves time for clients."""
 _UNREADABLE_PAUSE_S = 5.0
@@ -54,12 +67,15 @@ class ClusterMember:
     ) -> None:
         """A broker that has announced itself as `node`, and leads nothing yet.
 
-        `on_lost` is called on the loop if it is declared dead: it should stop and be restarted.
+        `on_lost` is called on the loop if it is declared dead: it should stop and start anew.
         """
         keys, incarnation = leadership.keys, leadership.incarnation
         self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock)
-        self.store = ClusterStore(leadership, objects, (), config, clock, on_lost)
-        self.membership = ClusterMembership(keys, incarnation, node, self.store)
+        hedged = HedgedObjects(objects, self._count_repeated_put)
+        self.store = ClusterStore(leadership, hedged, (), config, clock, on_lost)
+        self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
+        self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence)
+        self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)
         self._leadership = leadership
         self._clock = clock
         self._mover = Mover(leadership.incarnation)
@@ -74,6 +90,15 @@ class ClusterMember:
         meta.on_change(self._changed)
         meta.on_drop(self._kicked.set)
 
+    def _count_repeated_put(self) -> None:
+        self.store.cluster_metrics.put_retries += 1
+
+    async def stand_by(self) -> None:
+        """Reply to suspicions and watch the object store, until cancelled. Run it from the announcement on."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.suspicions.defend())
+            await self._store_watch.run()
+
     def _changed(self) -> None:
         self.store.know(self.meta.specs())
         self.membership.tell()
@@ -87,56 +112,45 @@ class ClusterMember:
         self._changed()
         await until_answered(self._look)
         while self._tasks:
-            await asyncio.wait(self._tasks)
+            await asyncio.wait(self._tasks, timeout=_OPEN_POLL_S)  # brokers that start together free more lanes
             await until_answered(self._look)
 
     async def run(self) -> None:
         """Follow the cluster's state for as long as the broker runs."""
-        changed = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._watch(BROKERS, self._kicked))
-            tasks.create_task(self._watch(DRAINS, self._kicked))
-            tasks.create_task(self._watch(COUNTERS, changed))
-            tasks.create_task(self._follow_topics(changed))
+            for prefix in (BROKERS, DRAINS, MOVED):
+                tasks.create_task(follow(self._leadership.keys, prefix, self._kick))
+            tasks.create_task(follow(self._leadership.keys, COUNTERS, self._refresh_topics))
             await self._poll()
 
-    async def _watch(self, prefix: str, changed: asyncio.Event) -> None:
-        while True:
-            try:
-                await self._leadership.keys.watch(prefix, changed.set)
-            except ServiceTimeout:  # the poll reports it
-                await asyncio.sleep(LOOK_INTERVAL_S)
+    async def _kick(self) -> None:
+        self._kicked.set()
 
-    async def _follow_topics(self, changed: asyncio.Event) -> None:
-        while True:
-            await changed.wait()
-            changed.clear()
-            began = self._clock.monotonic()
-            with suppress(LogMQError):  # the poll reports it
-                await self.meta.refresh()
-            await asyncio.sleep(min(LOOK_INTERVAL_S, _REFRESH_PAUSE_FACTOR * (self._clock.monotonic() - began)))
+    async def _refresh_topics(self) -> None:
+        began = self._clock.monotonic()
+        with suppress(LogMQError):  # the poll reports it
+            await self.meta.refresh()
+        await asyncio.sleep(min(LOOK_INTERVAL_S, _REFRESH_PAUSE_FACTOR * (self._clock.monotonic() - began)))
 
     async def _poll(self) -> None:
-        silent = False
         while True:
             self._kicked.clear()
-            expecting = False
             try:
-                expecting = await self._look()
+                await self._look()
                 self._drop()  # not in `open`, which must not wait for a lane that nobody can lead
-                silent = False
+                self.membership.is_etcd_silent = False
             except (ServiceTimeout, LogMQError) as error:
-                if not silent:  # logged once, until they answer again
+                if not self.membership.is_etcd_silent:  # logged once, until it answers again
                     _log.warning("etcd does not answer", extra={"reason": str(error)})
-                silent = True
+                self.membership.is_etcd_silent = True
             with suppress(TimeoutError):
-                async with asyncio.timeout(_QUICK_INTERVAL_S if expecting else LOOK_INTERVAL_S):
+                async with asyncio.timeout(LOOK_INTERVAL_S):
                     await self._kicked.wait()
 
     async def leave(self, time_max_s: float) -> None:
         """Hand all lanes over before this broker stops.
 
-        Returns when it leads none, when there is no other broker, or when the time is up.
+        Returns when it leads none, when no other broker stays, or when the time is up.
         """
         self._mover.leaving = True
         deadline = self._clock.monotonic() + time_max_s
@@ -145,14 +159,15 @@ class ClusterMember:
             with suppress(ServiceTimeout):
                 if not marked:
                     own = DRAINS + self._leadership.incarnation
-                    marked = await self._leadership.keys.commit(self._leadership.alive, {own: b""}) is not None
+                    marked = await self._leadership.keys.commit(self._leadership.alive, {own: STOPPING}) is not None
             if not self._others:
                 return
             self._kicked.set()
-            await asyncio.sleep(_QUICK_INTERVAL_S)
+            await asyncio.sleep(_LEAVE_POLL_S)
 
     async def close(self) -> None:
         """Cancel what is in progress."""
+        self.suspicions.close()
         for task in self._tasks:
             task.cancel()
         if self._tasks:
@@ -160,31 +175,29 @@ class ClusterMember:
 
     # -- what is to be done ------------------------------------------------------------------------------------------
 
-    async def _look(self) -> bool:
-        """Poll once and start what follows from it; returns whether lanes are about to be handed to this broker.
-
-        Raises: ServiceTimeout, Unavailable.
-        """
+    async def _look(self) -> None:
+        """Poll once and start what follows from it. Raises: ServiceTimeout, Unavailable."""
         busy = set(self._moving)  # the view may show these lanes as they were before
         written = self._leadership.revisions()
         view = await look(self._leadership.keys)
         if any(lane not in view.heads or view.heads[lane].revision < revision for lane, revision in written.items()):
             _log.critical("etcd has gone back to an older state, as after restoring a snapshot while brokers run")
             self.store.lose_presence()
+        elif self._leadership.incarnation not in view.brokers:  # evicted; its lease does not show that
+            self.store.lose_presence()
         busy |= self._moving
         await self.meta.refresh()  # after the heads: see _read
         if self.store.failure is not None:
-            return False
+            return
         self.membership.see(view)
         self.store.history.see(view, self._clock.now_ms())
         self.meta.has_earlier = view.has_earlier
         self.store.compaction.is_allowed = not view.has_earlier
-        self._others = len(view.brokers) > 1
+        self._others = bool(view.brokers.keys() - view.stopping - {self._leadership.incarnation})
         led = self.store.partitions.lanes.keys() - busy
         moves = self._mover.moves(view, led | busy, self._clock.monotonic())
         self._begin(moves, view, busy)
         await self._tidy(view)
-        return moves.expecting
 
     def _begin(self, moves: Moves, view: ClusterView, busy: set[int]) -> None:
         now = self._clock.monotonic()
@@ -284,7 +297,7 @@ class ClusterMember:
         """Delete keys of dead brokers, a few at a time. Only the leader of the first lane does so."""
         gone = sorted(view.left_behind)[:_TIDIED_MAX]
         if gone and FIRST_LANE in self.store.partitions.lanes:
-            deletes = [kind + one for one in gone for kind in (DRAINS, CHANGES)]
+            deletes = [kind + one for one in gone for kind in (DRAINS, CHANGES, SUSPECTS, STALLED)]
             with suppress(ServiceTimeout):
                 await self._leadership.keys.commit({BROKERS + one: 0 for one in gone}, {}, deletes)
 

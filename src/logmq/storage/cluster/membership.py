@@ -8,8 +8,10 @@ from collections.abc import Callable
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition
 from logmq.storage.cluster.formats import SECRET, lane_of
-from logmq.storage.cluster.services.services import Keys, ServiceTimeout
+from logmq.storage.cluster.outage import StoreWatch
+from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.cluster.store import ClusterStore
+from logmq.storage.cluster.suspicion import Suspicions
 from logmq.storage.cluster.view import ClusterView
 from logmq.storage.engine import Node
 
@@ -19,9 +21,13 @@ _SECRET_SIZE = 32
 class ClusterMembership:
     """See `Membership`."""
 
-    def __init__(self, keys: Keys, incarnation: str, node: Node, store: ClusterStore) -> None:
-        self._keys = keys
-        self._incarnation = incarnation
+    def __init__(self, node: Node, store: ClusterStore, suspicions: Suspicions, store_watch: StoreWatch) -> None:
+        self.is_etcd_silent = False
+        """Whether the last poll got no answer."""
+        self._keys = store.leadership.keys
+        self._incarnation = store.leadership.incarnation
+        self._suspicions = suspicions
+        self._store_watch = store_watch
         self._node = node
         self._store = store
         self._view: ClusterView | None = None
@@ -71,6 +77,22 @@ class ClusterMembership:
         if owner is None or owner == self._incarnation or owner not in self._view.brokers:
             return None
         return self._view.brokers[owner].node
+
+    def suspect(self, node: Node) -> None:
+        """See `Membership.suspect`. A drained broker without lanes holds nobody up, and is most likely stopping."""
+        view = self._view
+        if view is None:
+            return
+        for incarnation, announced in view.brokers.items():
+            if announced.node == node and (incarnation not in view.drained or incarnation in view.owners.values()):
+                self._suspicions.accuse(incarnation, announced)
+
+    @property
+    def outage(self) -> str | None:
+        """See `Membership.outage`."""
+        if self.is_etcd_silent:
+            return "etcd does not answer"
+        return "the object store cannot be written to" if self._store_watch.is_stalled else None
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """See `Membership.on_change`."""

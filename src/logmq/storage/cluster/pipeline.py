@@ -105,8 +105,8 @@ class Pipeline:
         self._due_s = self._loop.time()
         """The end of the linger, by the loop's clock."""
         self._under_way: list[CommitBatch] = []
-        self._sent = 1
-        """How many of these the last transaction has, from the first one on."""
+        self._sent = 0
+        """How many of these are in the transaction in progress, from the first one on."""
         self._begun = asyncio.Event()
         """Set while there are any."""
         self._committing = self._loop.create_task(self._commit_all())
@@ -341,6 +341,7 @@ class Pipeline:
                 self._sent = len(batches)
                 began = self._clock.monotonic()
                 await self._commit(batches)
+                self._sent = 0
                 self._metrics.transaction_seconds.observe(self._clock.monotonic() - began)
                 for batch in batches:
                     self._complete(batch)

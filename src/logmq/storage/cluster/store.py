@@ -75,7 +75,7 @@ class ClusterStore:
         clock: Clock,
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        """`on_failure` is called on the loop if this broker was declared dead: it should stop and be restarted."""
+        """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
         self.metrics = StorageMetrics()
         self.cluster_metrics = ClusterMetrics()
         self.partitions = partitions = Partitions(specs)
@@ -115,7 +115,7 @@ class ClusterStore:
         """
         began = self._clock.monotonic()
         heads = {lane: decode_head(stored.value) for lane, stored in lanes.items()}
-        loaded = await load(self._objects, heads)
+        loaded = await load(self._objects, heads, self.partitions.cache)
         for lane_id, lane in loaded.items():
             self.leadership.begin(lane_id, heads[lane_id], lanes[lane_id].revision)
             self.partitions.lanes[lane_id] = lane
@@ -136,7 +136,9 @@ class ClusterStore:
         Further appends to them are refused and commits in progress finish; then the lanes change hands. Returns False
         if the receiver is gone, in which case this broker keeps them. Raises: NotLeader, Unavailable.
         """
-        if any(len(self.partitions.lanes[lane].recent) > CLUSTER_HANDOVER_COMMITS for lane in lanes):
+        # A checkpoint only saves the receiver some reads, which is not worth waiting for a merge or a compaction.
+        has_many = any(len(self.partitions.lanes[lane].recent) > CLUSTER_HANDOVER_COMMITS for lane in lanes)
+        if has_many and not self.maintenance.lock.locked():
             await self.maintenance.checkpoint(lanes)
         await self.pipeline.quiesce(lanes)
         if not await self.leadership.give(lanes, receiver, receiver_revision):
@@ -202,6 +204,7 @@ class ClusterStore:
         for partition in list(self._waiters):
             self._waiters.fail(partition, failure)
         if first and not self.pipeline.closed:
+            self._notify_led(set(), self.partitions.within(self.partitions.lanes.keys()))
             self._on_failure(error)
 
     def _wake(self, partition: TopicPartition) -> None:

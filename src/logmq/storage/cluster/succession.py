@@ -3,7 +3,7 @@
 Only one process can listen at an address of a machine. So a broker that has bound its port knows that an earlier one
 with the same address is gone, if that ran on the same machine; on others the same address may be somebody else's
 (127.0.0.1, or that of a container). If it is wrong nevertheless, nothing is lost: the other broker can commit nothing
-more, and ends as if its lease had expired.
+more, and rejoins as if its lease had expired.
 """
 
 from __future__ import annotations

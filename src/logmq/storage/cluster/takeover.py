@@ -12,8 +12,12 @@ import asyncio
 from collections.abc import Mapping
 from functools import partial
 
+from logmq.checksum import crc32c
+from logmq.storage.cluster.buffers import Buffers
+from logmq.storage.cluster.cache import ExtentCache
 from logmq.storage.cluster.formats import (
     BROKERS,
+    MOVED,
     PREFIX_SIZE,
     WAL,
     Head,
@@ -41,7 +45,10 @@ from logmq.storage.cluster.services.services import (
 
 _RETRY_S = 0.2
 _FIRST_READ = 64 * 1024
-_PREFETCH = 32
+_PREFETCH = 128
+"""How many objects are read ahead, at most, while following a lane's commits backwards."""
+_PREFETCH_PER_COMMIT = 4
+"""And how many for each commit that is still to be found."""
 
 
 async def take(leadership: Leadership, to_take: Mapping[int, StoredValue | None]) -> dict[int, StoredValue]:
@@ -59,12 +66,12 @@ async def take(leadership: Leadership, to_take: Mapping[int, StoredValue | None]
     expected = {head_key(lane): 0 if (stored := to_take[lane]) is None else stored.revision for lane in found}
     expected |= {BROKERS + head.owner: 0 for head in found.values() if head is not None}
     puts = {head_key(lane): encode_head(head) for lane, head in heads.items()}
-    revision = await leadership.keys.commit(expected | leadership.alive, puts)
+    revision = await leadership.keys.commit(expected | leadership.alive, puts | {MOVED: b""})
     return {} if revision is None else {lane: StoredValue(puts[head_key(lane)], revision) for lane in found}
 
 
-async def load(objects: Objects, heads: Mapping[int, Head]) -> dict[int, Lane]:
-    """Read lanes, given by their heads.
+async def load(objects: Objects, heads: Mapping[int, Head], cache: ExtentCache | None = None) -> dict[int, Lane]:
+    """Read lanes, given by their heads. Records that arrive with the headers of small commits go into `cache`.
 
     Raises: MalformedObject, ObjectMissing: the object store has lost or changed what was committed.
     """
@@ -72,9 +79,21 @@ async def load(objects: Objects, heads: Mapping[int, Head]) -> dict[int, Lane]:
     names = {head.checkpoint for head in heads.values() if head.checkpoint is not None}
     await asyncio.gather(*(checkpoints.header(name) for name in names))
     lanes = await asyncio.gather(*(checkpoints.lane(lane, head.checkpoint) for lane, head in heads.items()))
-    for head, lane in zip(heads.values(), lanes, strict=True):
-        await _follow(headers, head, lane)
+    await asyncio.gather(*(_follow(headers, heads[lane.id], lane) for lane in lanes))
+    if cache is not None:
+        for lane in lanes:
+            _cache_records(lane, headers.starts, cache)
+            await asyncio.sleep(0)  # let other tasks run after each lane
     return {lane.id: lane for lane in lanes}
+
+
+def _cache_records(lane: Lane, starts: Mapping[str, bytes], cache: ExtentCache) -> None:
+    """Cache the extents within the first bytes of their objects. Loading a table would need a request for each."""
+    for log in lane.logs.values():
+        for extent in log.extents[log.find(log.settled) :]:
+            data = starts.get(extent.object, b"")[extent.position : extent.position + extent.size]
+            if data and len(data) == extent.size and crc32c(data) == extent.crc:
+                cache.put(extent, Buffers([data]))
 
 
 async def _follow(headers: _Headers, head: Head, lane: Lane) -> None:
@@ -83,7 +102,7 @@ async def _follow(headers: _Headers, head: Head, lane: Lane) -> None:
     name, number = head.object, head.commit_number
     while number > lane.commit_number:
         assert name is not None, (head, lane.commit_number)
-        sections, body = await headers.get(name)
+        sections, body = await headers.get(name, number - lane.commit_number)
         section = next((one for one in sections if one.lane == lane.id), None)
         if section is None or section.commit_number != number:
             raise MalformedObject(f"{name} does not hold commit {number} of lane {lane.id}")
@@ -123,22 +142,30 @@ class _Headers:
     """Reads headers of objects. It prefetches those with lower numbers, as most chains lead to them."""
 
     def __init__(self, objects: Objects) -> None:
+        self.starts: dict[str, bytes] = {}
+        """The first bytes of each object that was read."""
         self._objects = objects
-        self._tasks: dict[str, asyncio.Task[tuple[list[Section], int]]] = {}
+        self._tasks: dict[tuple[str, int], asyncio.Task[tuple[list[Section], int]]] = {}
 
-    async def get(self, name: str) -> tuple[list[Section], int]:
-        """The sections of an object, and where its body begins."""
-        path, _, number = name.rpartition("/")
-        for before in range(_PREFETCH):
-            if int(number) - before >= 0:
-                self._start(f"{path}/{int(number) - before:012d}")
-        return await self._tasks[name]
+    async def get(self, name: str, commits_left: int) -> tuple[list[Section], int]:
+        """The sections of an object, and where its body begins. The chain goes on for `commits_left`, this included."""
+        path, _, digits = name.rpartition("/")
+        number = int(digits)
+        ahead = min(_PREFETCH, _PREFETCH_PER_COMMIT * (commits_left - 1), number)
+        if (path, number) not in self._tasks or (path, number - ahead // 2) not in self._tasks:
+            for earlier in range(number, number - ahead - 1, -1):
+                self._start(path, earlier)
+        return await self._tasks[path, number]
 
-    def _start(self, name: str) -> None:
-        if name not in self._tasks:
-            task = asyncio.ensure_future(sections_of(self._objects, name))
+    def _start(self, path: str, number: int) -> None:
+        if (path, number) not in self._tasks:
+            task = asyncio.ensure_future(self._read(f"{path}/{number:012d}"))
             task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the object may not exist
-            self._tasks[name] = task
+            self._tasks[path, number] = task
+
+    async def _read(self, name: str) -> tuple[list[Section], int]:
+        start = self.starts[name] = await _start(self._objects, name)
+        return decode_header(start)
 
 
 async def sections_of(objects: Objects, name: str) -> tuple[list[Section], int]:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT, LANES, Head, decode_head
+from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT, LANES, STOPPING, Head, decode_head
 from logmq.storage.cluster.services.services import Keys, StoredValue
 from logmq.storage.engine import Node
 
@@ -24,6 +24,8 @@ class Announcement:
     """The machine that it runs on, until that is started again, and where it listens there; empty if unknown."""
     reads_compacted: bool = False
     """Whether it tells the offsets of records in compacted logs. Earlier versions count them as if none was missing."""
+    answers_suspicion: bool = False
+    """Whether it replies when it is suspected of having crashed, see suspicion.py."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +44,8 @@ class ClusterView:
     """Incarnations that should lead nothing."""
     left_behind: frozenset[str] = frozenset()
     """Incarnations that seem to be dead, but still have keys."""
+    stopping: frozenset[str] = frozenset()
+    """The drained incarnations that are about to stop."""
 
     def decoded_heads(self) -> dict[int, Head]:
         """The heads of all lanes that have ever had a leader, by lane."""
@@ -49,8 +53,9 @@ class ClusterView:
 
     @property
     def candidates(self) -> tuple[str, ...]:
-        """The brokers that may lead: those that are not drained, or all of them if all are."""
-        return tuple(sorted(self.brokers.keys() - self.drained) or sorted(self.brokers))
+        """The brokers that may lead: those that are not drained; failing that, those that stay; or else all."""
+        living = self.brokers.keys()
+        return tuple(sorted(living - self.drained or living - self.stopping or living))
 
     @property
     def has_earlier(self) -> bool:
@@ -76,13 +81,14 @@ async def look(keys: Keys) -> ClusterView:
         {key.removeprefix(BROKERS): announced(one) for key, one in brokers.items()},
         drained := frozenset(key.removeprefix(DRAINS) for key in drains),
         (drained | {key.removeprefix(CHANGES) for key in changes}) - {key.removeprefix(BROKERS) for key in brokers},
+        frozenset(key.removeprefix(DRAINS) for key, one in drains.items() if one.value == STOPPING),
     )
 
 
 def announcement(node: Node, version: str, machine: str = "") -> bytes:
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
-    return json.dumps(facts | {"reads_compacted": True, "converts_topics": True}).encode()
+    return json.dumps(facts | {"reads_compacted": True, "converts_topics": True, "answers_suspicion": True}).encode()
 
 
 def announced(stored: StoredValue) -> Announcement:
@@ -95,4 +101,5 @@ def announced(stored: StoredValue) -> Announcement:
         stored.revision,
         facts.get("machine", ""),
         facts.get("reads_compacted", False),
+        facts.get("answers_suspicion", False),
     )

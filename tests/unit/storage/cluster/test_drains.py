@@ -51,7 +51,6 @@ def test_a_drain_that_was_interrupted_continues_or_is_undone() -> None:
             await settled(a, b)
             await drain(b.link, "a")
             waiting = asyncio.ensure_future(wait_until_drained(b.link, "a", lambda _: None))
-            await asyncio.sleep(0.05)
             await undo(b.link, "a")
             with pytest.raises(StartupError, match="undone"):
                 await waiting

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from logmq.limits import CLUSTER_HANDOVER_LANES
 from logmq.storage.cluster import moves as moves_module
 from logmq.storage.cluster.formats import LANE_COUNT, Head, encode_head
-from logmq.storage.cluster.moves import NOTICE_S, PATIENCE_S, SETTLED_S, Mover
+from logmq.storage.cluster.moves import PATIENCE_S, SETTLED_S, Mover
 from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.services.services import StoredValue
 from logmq.storage.cluster.view import Announcement, ClusterView
@@ -65,18 +67,15 @@ def test_only_a_few_lanes_pause_at_a_time() -> None:
     """The other lanes are served in the meantime."""
     mover = Mover("a", leaving=True)
     owners = view(dict.fromkeys(LANES, "a"), "ab")
-    mover.moves(owners, set(LANES), 0.0)
-    found = mover.moves(owners, set(LANES), NOTICE_S)
+    found = mover.moves(owners, set(LANES), 0.0)
     assert 0 < len(found.give) <= CLUSTER_HANDOVER_LANES
 
 
 def test_a_broker_that_is_drained_gives_everything_and_takes_nothing() -> None:
-    """It does so once the others know, whether it is drained or stopping, and even to a broker that has just
-    started."""
+    """It does so at once, whether it is drained or stopping, and even to a broker that has just started."""
     owners = dict.fromkeys(LANES, "a")
     for mover, drained in ((Mover("a"), "a"), (Mover("a", leaving=True), "")):
-        assert not mover.moves(view(owners, "ab", drained), set(LANES), 0.0).give
-        found = mover.moves(view(owners, "ab", drained), set(LANES), NOTICE_S)
+        found = mover.moves(view(owners, "ab", drained), set(LANES), 0.0)
         assert found.give
         assert found.receiver == "b"
         assert not mover.moves(view(dict.fromkeys(LANES, "gone"), "ab", drained), (), 100.0).take
@@ -90,14 +89,13 @@ def test_where_all_are_drained_all_may_lead() -> None:
     assert not alone.give
 
 
-def test_lanes_on_their_way_are_expected() -> None:
-    """The broker then polls more often; it expects them only once it has been up long enough to get any."""
-    mover = Mover("b")
+def test_brokers_that_stop_together_keep_their_lanes() -> None:
+    """They do not hand them to each other, but they do hand them to a broker that is only drained."""
     owners = dict.fromkeys(LANES, "a")
-    assert not mover.moves(view(owners, "ab"), (), 0.0).expecting
-    assert mover.moves(view(owners, "ab"), (), SETTLED_S).expecting
-    assert Mover("b").moves(view(owners, "ab", "a"), (), 0.0).expecting
-    assert not mover.moves(view({lane: place(lane, ("a", "b")) for lane in LANES}, "ab"), (), 9.0).expecting
+    all_stop = replace(view(owners, "abc", "abc"), stopping=frozenset("abc"))
+    assert not Mover("a", leaving=True).moves(all_stop, set(LANES), 9.0).give
+    one_stays = replace(all_stop, stopping=frozenset("ab"))
+    assert Mover("a", leaving=True).moves(one_stays, set(LANES), 9.0).receiver == "c"
 
 
 def test_a_broker_whose_key_is_gone_takes_nothing() -> None:

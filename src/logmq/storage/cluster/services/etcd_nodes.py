@@ -48,7 +48,8 @@ _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", _ANSWER_SIZE_MAX),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
-    ("grpc.max_reconnect_backoff_ms", 1_000),  # two minutes by default: a restarted etcd would go unnoticed
+    ("grpc.initial_reconnect_backoff_ms", 250),
+    ("grpc.max_reconnect_backoff_ms", 500),  # two minutes by default: a restarted etcd would go unnoticed
 ]
 _ADVICE = {
     "database space exceeded": "etcd is full: compact it, defragment it, disarm its alarm (etcdctl alarm disarm), and"
@@ -156,6 +157,8 @@ class Nodes:
         number = self._asked if number is None else number
         try:
             yield self._nodes[number]
+        except grpc.aio.UsageError as error:  # a background task that outlives `close`
+            raise ServiceTimeout("the connection to etcd is closed") from error
         except (EtcdError, grpc.RpcError, TimeoutError) as error:
             if self._login is not None and _is_refused_token(error):
                 self._renewing = self._renewing or asyncio.create_task(self._replace_token())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
@@ -94,6 +95,25 @@ async def until_answered(ask: Callable[[], Awaitable[T]], pause_s: float = RETRY
             return await ask()
         except ServiceTimeout:
             await asyncio.sleep(pause_s)
+
+
+async def follow(keys: Keys, prefix: str, react: Callable[[], Awaitable[object]]) -> None:
+    """Call `react` soon after every change of the keys with this prefix, until cancelled.
+
+    The calls do not overlap, and one that raises ServiceTimeout is repeated. There are also calls without a change.
+    """
+    changed = asyncio.Event()
+
+    async def watch() -> None:
+        while True:
+            await until_answered(partial(keys.watch, prefix, changed.set))
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(watch())
+        while True:
+            await changed.wait()
+            changed.clear()
+            await until_answered(react)
 
 
 async def answered_within(timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:

@@ -1,0 +1,74 @@
+"""Rejoining a cluster without a supervisor.
+
+A broker that has lost its membership cannot trust anything that it has in memory. So it shuts down completely, waits
+until it reaches etcd and the object store, and starts again in the same process, on a new event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+from logmq.config import Config
+from logmq.errors import LogMQError, StartupError
+from logmq.limits import REFUSED_COUNT_MAX
+from logmq.log_relay import logger
+from logmq.server.engines import check_cluster_services
+from logmq.server.handshakes import Handshakes
+from logmq.server.listener import Listener
+from logmq.server.refusal import RefusingProtocol
+from logmq.server.tls import TlsContext
+from logmq.storage.objects.contract import ServiceTimeout
+
+_log = logger("logmq.server")
+
+_PAUSE_S = 0.5
+_REFUSAL = (
+    b"ERR UNAVAILABLE this broker cannot reach etcd or the object store, and rejoins the cluster when it can;"
+    b" use another broker, or retry later\n"
+)
+
+
+async def wait_for_services(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None) -> None:
+    """Return once etcd and the object store work. Meanwhile, tell the clients of `sockets` to go elsewhere."""
+    _log.warning("this broker rejoins the cluster as soon as it reaches etcd and the object store")
+    with ExitStack() as stack:
+        _refuse_clients(config, sockets, tls, stack)
+        is_reported = False
+        while True:
+            try:
+                return await check_cluster_services(config)
+            except StartupError as error:
+                if not is_reported:
+                    _log.error("this broker cannot rejoin the cluster yet", extra={"reason": str(error)})
+                is_reported = True
+            await asyncio.sleep(_PAUSE_S)
+
+
+async def give_up_attempt(error: LogMQError) -> None:
+    """Report a start that a service has interrupted, and pause. Raises: `error`, if waiting cannot cure it."""
+    if isinstance(error, StartupError) and not isinstance(error.__cause__, ServiceTimeout | LogMQError):
+        raise error
+    _log.error("an attempt to rejoin the cluster failed; retrying", extra={"reason": str(error)})
+    await asyncio.sleep(_PAUSE_S)
+
+
+def _refuse_clients(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None, stack: ExitStack) -> None:
+    """Answer every client with an error in its own protocol until `stack` ends. The sockets stay open."""
+    loop = asyncio.get_running_loop()
+    refused: set[RefusingProtocol] = set()
+
+    def refuse(_address: str) -> RefusingProtocol:
+        at_once = len(refused) >= REFUSED_COUNT_MAX
+        # Kafka clients reconnect in crowds now, and some would take a line of text for a fatal error.
+        refusal = RefusingProtocol(_REFUSAL, loop=loop, at_once=at_once, on_end=refused.discard, assumes_text=False)
+        refused.add(refusal)
+        return refusal
+
+    connect = None if tls is None else Handshakes(tls, silence_s=config.idle_timeout_ms / 1000).connect
+    for listening in sockets:
+        listener = Listener(loop, listening.dup())
+        listener.start(refuse, refuse, connect)
+        stack.callback(listener.close)

@@ -1,0 +1,100 @@
+"""Leaving the cluster when this broker cannot reach the object store, but another one can.
+
+A broker whose requests fail or hang tests the store with a small write. If that fails too:
+
+    1. it creates the empty key `stalled/<incarnation>`
+    2. every other broker sees the key and tests the store; one that succeeds writes its own name into the key
+    3. if the stalled broker finds a name there, and a test after that still fails, it deletes its own key
+
+Others then take its lanes, and it rejoins when it reaches the store again. If the store is down for all brokers, none
+gets past step 2, and all lanes stay where they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from logmq.log_relay import logger
+from logmq.storage.cluster.formats import BROKERS, PROBES, STALLED
+from logmq.storage.cluster.leadership import Leadership
+from logmq.storage.cluster.services.hedging import HedgedObjects
+from logmq.storage.cluster.services.services import ServiceTimeout, follow, until_answered
+
+_log = logger(__name__)
+
+TEST_S = 2.0
+"""How long a test of the store may take, with all its attempts."""
+_RETRY_S = 0.25
+
+
+class StoreWatch:
+    """Watches whether this broker reaches the object store, and tests it for others that do not."""
+
+    def __init__(self, leadership: Leadership, objects: HedgedObjects, on_resigned: Callable[[], None]) -> None:
+        self.is_stalled = False
+        """Whether this broker cannot write to the store at the moment."""
+        self._leadership = leadership
+        self._keys = leadership.keys
+        self._objects = objects
+        self._on_resigned = on_resigned
+        self._key = STALLED + leadership.incarnation
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(follow(self._keys, STALLED, self._test_for_others))
+            await self._watch()
+
+    async def _watch(self) -> None:
+        while True:
+            await self._objects.in_doubt.wait()
+            if not await self._can_write():
+                self.is_stalled = True
+                _log.error("this broker cannot write to the object store; it leaves the cluster if another one can")
+                if not await self._wait_for_store():
+                    return self._on_resigned()
+                self.is_stalled = False
+                _log.info("this broker can write to the object store again")
+                await until_answered(partial(self._keys.commit, {}, {}, [self._key]))
+            self._objects.in_doubt.clear()
+            await asyncio.sleep(TEST_S)  # a store that is merely slow gets few extra requests
+
+    async def _wait_for_store(self) -> bool:
+        """Return True when the store can be written again, or False when this broker has left the cluster."""
+        alive = self._leadership.alive
+        await until_answered(partial(self._keys.commit, alive, {self._key: b""}))
+        while True:
+            mark = await until_answered(partial(self._keys.get, self._key))
+            if await self._can_write():
+                return True
+            if mark is not None and mark.value:
+                _log.error(
+                    "another broker can write to the object store, so this one leaves the cluster",
+                    extra={"broker": mark.value.decode()},
+                )
+                deletes = [BROKERS + self._leadership.incarnation, self._key]
+                await until_answered(partial(self._keys.commit, alive, {}, deletes))
+                return False
+
+    async def _test_for_others(self) -> None:
+        """Sign the keys of stalled brokers once this one has written to the store. Raises: ServiceTimeout."""
+        while True:
+            marks = await self._keys.under(STALLED)
+            unsigned = {key: mark.revision for key, mark in marks.items() if key != self._key and not mark.value}
+            if not unsigned:
+                return
+            if await self._can_write():
+                for key, revision in unsigned.items():
+                    await self._keys.commit({key: revision}, {key: self._leadership.incarnation.encode()})
+
+    async def _can_write(self) -> bool:
+        """Whether any write succeeds within `TEST_S`. A small one is made for the purpose."""
+        name, before = PROBES + self._leadership.incarnation, self._objects.put_count
+        with suppress(TimeoutError, ServiceTimeout):
+            async with asyncio.timeout(TEST_S):
+                await until_answered(partial(self._objects.put, name, b"?"), _RETRY_S)
+                await self._objects.delete([name])
+        return self._objects.put_count > before

@@ -1,0 +1,1 @@
+"""How long the clients of a cluster wait under faults."""

@@ -42,6 +42,7 @@ nav:
       - Text protocol: docs/reference/text-protocol.md
       - Kafka compatibility: docs/reference/kafka-compatibility.md
       - Settings: docs/reference/settings.md
+      - Limits: docs/reference/limits.md
       - Queues: docs/reference/queues.md
       - Metrics: docs/reference/metrics.md
       - File formats: docs/reference/formats.md

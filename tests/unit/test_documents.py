@@ -35,6 +35,14 @@ def test_links_lead_somewhere(document: Path) -> None:
             assert not anchor or anchor in anchors(file), f"{target}#{anchor}"
 
 
+def test_the_pages_that_code_and_deployments_name_exist() -> None:
+    """Messages, docstrings and comments name pages by their path in the repository."""
+    patterns = ("src/**/*.py", "bench/**/*.py", "console/src/**/*.ts*", "deploy/**/*.y*ml")
+    for file in [*DEPLOYED, *[one for pattern in patterns for one in ROOT.glob(pattern)]]:
+        for page in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text()):
+            assert (ROOT / page).exists(), f"{file.relative_to(ROOT)}: {page}"
+
+
 def test_the_tests_that_documents_cite_exist() -> None:
     """`tests/...` in a document is a file or directory, and a test behind `::` is in it."""
     cited = [each for document in DOCUMENTS for each in re.findall(r"`(tests/[\w/.:]+)`", document.read_text())]

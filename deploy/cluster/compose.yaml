@@ -17,7 +17,7 @@ x-broker: &broker
     AWS_ACCESS_KEY_ID: logmq
     AWS_SECRET_ACCESS_KEY: change-me-change-me
   depends_on: [etcd1, etcd2, etcd3, objects]
-  # A broker whose lease has expired exits, and receives lanes again after a restart.
+  # A broker that starts before etcd and the S3 server are ready exits.
   restart: always
   stop_grace_period: 45s
   read_only: true

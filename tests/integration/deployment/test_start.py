@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -128,20 +128,28 @@ def test_systemd(network: Network, tmp_path: Path) -> None:
             assert f"\nprocess_{name} " in metrics
 
 
-@pytest.fixture(scope="module")
-def etcd(network: Network, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """An etcd on the containers' network, for the placeholders in the files."""
+@contextmanager
+def running_etcd(network: Network, directory: Path) -> Iterator[str]:
+    """An etcd on the containers' network; yields its address."""
     if shutil.which("etcd") is None:
         pytest.skip("etcd is not installed")
-    directory = tmp_path_factory.mktemp("etcd")
     process = subprocess.Popen([*network.under, "etcd", f"--data-dir={directory}"], stderr=subprocess.PIPE)
     assert process.stderr is not None
     output = Output(process.stderr)
-    output.wait_for("ready to serve client requests")
-    yield "etcd://127.0.0.1:2379"
-    process.kill()
-    process.wait()
-    output.join()
+    try:
+        output.wait_for("ready to serve client requests")
+        yield "etcd://127.0.0.1:2379"
+    finally:
+        process.kill()
+        process.wait()
+        output.join()
+
+
+@pytest.fixture(scope="module")
+def etcd(network: Network, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """For the placeholders in the files."""
+    with running_etcd(network, tmp_path_factory.mktemp("etcd")) as address:
+        yield address
 
 
 def cluster_of(etcd: str, name: str) -> dict[str, str]:
@@ -199,6 +207,23 @@ def test_kubernetes_with_a_single_broker(network: Network, tmp_path: Path) -> No
     manifests = shipped.by_kind((shipped.ROOT / "deploy" / "kubernetes" / "single-broker.yaml").read_text())
     with started(shipped.pod(manifests, {"LOGMQ_BACKUP": "/tmp/backup"}), network, tmp_path) as container:
         assert failing_probes(container, manifests) == []
+
+
+@pytest.mark.long
+def test_a_broker_without_etcd_is_not_ready_but_is_not_restarted(tmp_path: Path) -> None:
+    """Its port closes while it gives up its lanes, but for less time than the liveness probe allows."""
+    manifests = shipped.manifests()
+    liveness = shipped.pod_spec(manifests)["containers"][0]["livenessProbe"]
+    allowed_s = (liveness["failureThreshold"] - 1) * liveness["periodSeconds"]
+    with Network() as network, ExitStack() as stack:
+        with running_etcd(network, tmp_path / "etcd") as etcd:
+            container = stack.enter_context(started(shipped.pod(manifests, cluster_of(etcd, "t")), network, tmp_path))
+        container.output.wait_for("rejoins the cluster as soon as", allowed_s)
+        assert failing_probes(container, manifests) == ["readinessProbe"]
+        with running_etcd(network, tmp_path / "etcd"):
+            while failing := failing_probes(container, manifests):
+                assert failing == ["readinessProbe"]
+            stack.close()
 
 
 _TLS = ["tlsSecret=certificate", "settings.LOGMQ_TLS=require"]

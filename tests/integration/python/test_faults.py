@@ -282,6 +282,7 @@ def test_a_broker_that_hangs_is_given_up(tmp_path: Path) -> None:
     """Requests have a timeout of their own."""
     with BrokerProcess(tmp_path) as process, logmq.Client(f"127.0.0.1:{process.port}", timeout=1) as log:
         until(lambda: _sends(log))
+        until(lambda: _sends(log))  # which opens the connection for the next one
         process.freeze()
         with pytest.raises(logmq.OutcomeUnknown, match="no answer within"):
             log.topic("orders").send(b"two")

@@ -10,7 +10,7 @@ import struct
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -143,40 +143,47 @@ sys.stdin.read()"""
 # -- lost connections and brokers --------------------------------------------------------------------------------------
 
 
+@contextmanager
+def one_request_lost(*, is_carried_out: bool) -> Iterator[None]:
+    """Within this block, the next request of a worker or its answer is lost, whichever thread sends it."""
+    ask, ask_directly, lost = JobLinks.ask, JobLinks.ask_directly, []
+
+    def lose(response: JobsResponse | None) -> None:
+        patch.undo()
+        lost.append(response)
+        raise ConnectionLost("it is lost")
+
+    async def on_the_loop(*arguments: Any) -> None:
+        lose(await ask(*arguments) if is_carried_out else None)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(JobLinks, "ask", on_the_loop)
+        patch.setattr(JobLinks, "ask_directly", lambda *each: lose(ask_directly(*each) if is_carried_out else None))
+        yield
+    assert len(lost) == 1
+
+
 @pytest.mark.parametrize("outcome", ["done", "reject", "release"])
-def test_an_acknowledgement_whose_answer_is_lost_succeeds(
-    broker: Broker, name: str, outcome: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    topic, queue = filled(broker, name, b"a")
-    job, ask = next(topic.jobs(name)), JobLinks.ask
-
-    async def lose_the_answer(*arguments: Any) -> None:
-        monkeypatch.undo()
-        await ask(*arguments)
-        raise ConnectionLost("the answer is lost")
-
-    monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
-    getattr(job, outcome)()
+def test_an_acknowledgement_whose_answer_is_lost_succeeds(log: Any, name: str, outcome: str) -> None:
+    topic, queue = filled(log, name, b"a")
+    job = next(topic.jobs(name))
+    with one_request_lost(is_carried_out=True):
+        getattr(job, outcome)()
     assert counts(queue) == (int(outcome == "release"), 0, 0, int(outcome == "reject"))
 
 
 @pytest.mark.parametrize("outcome", ["done", "retry", "reject"])
 @pytest.mark.parametrize("is_finished_by_another", [False, True])
 def test_an_acknowledgement_that_is_lost_and_then_too_late_raises(
-    broker: Broker, name: str, outcome: str, is_finished_by_another: bool, monkeypatch: pytest.MonkeyPatch
+    broker: Broker, name: str, outcome: str, is_finished_by_another: bool
 ) -> None:
     topic, _ = filled(broker, name, b"a", backoff=0)
     job = next(topic.jobs(name))
     broker.expire_locks()
     if is_finished_by_another:
         next(topic.jobs(name)).done()
-
-    async def lose_the_request(*arguments: Any) -> None:
-        monkeypatch.undo()
-        raise ConnectionLost("the request is lost")
-
-    monkeypatch.setattr(JobLinks, "ask", lose_the_request)
-    with pytest.raises(logmq.JobFinished if is_finished_by_another else logmq.LockLost):
+    expected = logmq.JobFinished if is_finished_by_another else logmq.LockLost
+    with one_request_lost(is_carried_out=False), pytest.raises(expected):
         getattr(job, outcome)()
 
 
@@ -239,19 +246,15 @@ def test_a_repeated_deletion_spares_a_successor_of_the_same_name(
     assert queue.info().topic == name
 
 
-def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(
-    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    topic, _ = filled(broker, name, b"a", lock_time=3600)
-    ask = JobLinks.ask
-
-    async def lose_the_answer(*arguments: Any) -> None:
-        monkeypatch.undo()
-        assert (await ask(*arguments)).taken
-        raise ConnectionLost("the answer is lost")
-
-    monkeypatch.setattr(JobLinks, "ask", lose_the_answer)
-    assert [job.attempt for job in topic.jobs(name, timeout=0)] == [1]
+def test_a_job_whose_answer_is_lost_does_not_wait_for_its_lock(log: Any, name: str) -> None:
+    """The first take is made by the worker, the second one directly by the caller."""
+    topic, _ = filled(log, name, b"a", b"b", lock_time=3600)
+    jobs = topic.jobs(name, timeout=0)
+    for value in (b"a", b"b"):
+        with one_request_lost(is_carried_out=True):
+            job = next(jobs)
+        assert (job.value, job.attempt) == (value, 1)
+        job.done()
 
 
 def test_workers_carry_on_after_a_restart(log: Any, broker: Broker, name: str) -> None:

@@ -115,10 +115,11 @@ def test_a_job_whose_acknowledgement_has_failed_is_not_kept(name: str, monkeypat
         jobs = topic.jobs(name, lock_time=LOCK_MS / 1000)
         job = next(jobs)
 
-        async def refuse(*_: object) -> None:
+        def refuse(*_: object) -> None:
             raise logmq.ServerError("AUTHENTICATION_FAILED", "the password has changed")
 
         monkeypatch.setattr(JobLinks, "ask", refuse)
+        monkeypatch.setattr(JobLinks, "ask_directly", refuse)
         with pytest.raises(logmq.AuthenticationFailed):
             job.done()
         until(lambda: counts(queue) == (0, 1, 0, 0))

@@ -20,7 +20,6 @@ from logmq.errors import InvalidGroupName
 from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
 from logmq.model import check_topic_name
 from logmq.records import job_headers
-from logmq.records.records import encode_headers
 
 
 class Outgoing(msgspec.Struct, gc=False):
@@ -131,19 +130,21 @@ def wait_seconds(timeout: object) -> float | None:
 
 
 def _header_pairs(headers: object) -> Sequence[tuple[Any, Any]]:
-    pairs = list(headers.items()) if isinstance(headers, Mapping) else headers
-    if not isinstance(pairs, list | tuple) or not all(isinstance(one, tuple) and len(one) == 2 for one in pairs):
+    if type(headers) is dict or isinstance(headers, Mapping):  # the first test is much faster
+        return list(headers.items())
+    if not isinstance(headers, list | tuple) or not all(isinstance(one, tuple) and len(one) == 2 for one in headers):
         raise TypeError(f"headers must be a dict or a list of (name, value) tuples, not {type(headers).__name__}")
-    return pairs
+    return headers
 
 
 def _headers(headers: object) -> bytes:
-    return encode_headers(
-        [
-            (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
-            for name, value in _header_pairs(headers)
-        ]
-    )
+    pairs = _header_pairs(headers)
+    pieces = [VARINTS[len(pairs)]]
+    for name, value in pairs:
+        raw_name = checked(name, str, "a header's name").encode()
+        raw = None if value is None else bytes_of(value, f"header {name!r}")
+        pieces += VARINTS[len(raw_name)], raw_name, NULL if raw is None else VARINTS[len(raw)], raw or b""
+    return b"".join(pieces)
 
 
 def _ms(timestamp: object) -> int:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Generic, Self, TypeVar, Unpack
 
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
 from logmq.api.jobs.worker import Hold, WorkPlan
 from logmq.api.session.handles import JobOptions, TopicHandle
@@ -26,21 +28,38 @@ class _Handle(WorkerHandle):
     def __init__(self, plan: WorkPlan, session: Callable[[], ClientSession], *, raise_errors: bool) -> None:
         self._client = session  # which keeps the client open
         self._loop = asyncio.get_running_loop()
-        super().__init__(session().workers.new(plan, shares_loop=True), self._call_soon, raise_errors=raise_errors)
+        call_soon = partial(_call_soon, self._loop)
+        super().__init__(session().workers.new(plan, shares_loop=True), call_soon, raise_errors=raise_errors)
+        self.direct = DirectTaskWorker(self.worker, call_soon)
 
     def submit(self, hold: Hold) -> None:
-        """See `WorkerHandle.submit`. Only finalizers call it from outside the loop."""
+        """Let the worker send a job's outcome. Only finalizers call this from outside the loop."""
         if asyncio._get_running_loop() is self._loop:
             self._client()
             self.worker.submit(hold)
         else:
-            super().submit(hold)
+            self.call_soon(partial(self.worker.submit, hold))
 
-    def _call_soon(self, work: Callable[[], object]) -> None:
-        try:
-            self._loop.call_soon_threadsafe(work)
-        except RuntimeError:
-            raise ClientClosed from None
+    def acknowledge(self, hold: Hold) -> None:
+        """Check that the client is open. `confirm` sends the outcome."""
+        if asyncio._get_running_loop() is self._loop:
+            self._client()
+        else:
+            self.submit(hold)
+
+    async def confirm(self, hold: Hold) -> None:
+        """Send a job's outcome, and wait for the answer. Raises: as `JobWorker.confirm`."""
+        if asyncio._get_running_loop() is self._loop:
+            await self.direct.acknowledge(hold)
+        if not hold.is_answered or hold.error is not None:
+            await self.worker.confirm(hold)
+
+
+def _call_soon(loop: asyncio.AbstractEventLoop, work: Callable[[], object]) -> None:
+    try:
+        loop.call_soon_threadsafe(work)
+    except RuntimeError:
+        raise ClientClosed from None
 
 
 class AsyncJob(HeldJob[T_co], eq=False):
@@ -99,7 +118,7 @@ class AsyncJob(HeldJob[T_co], eq=False):
         return self._suppresses(error)
 
     async def _confirm(self) -> None:
-        await self._handle.worker.confirm(self._hold)
+        await self._handle.confirm(self._hold)
 
 
 class AsyncJobs(Generic[T]):
@@ -120,6 +139,8 @@ class AsyncJobs(Generic[T]):
     async def __anext__(self) -> AsyncJob[T]:
         handle = self._handle
         while (job := handle.next_in_stock(AsyncJob, self._codec)) is None:
+            if await handle.direct.refill():
+                continue
             if handle.worker.is_stopped or not await handle.worker.refill(self._wait_s):
                 await self.close()
                 raise StopAsyncIteration

@@ -9,8 +9,9 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.direct import DirectThreadWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.worker import JobWorker, WorkPlan
+from logmq.api.jobs.worker import Hold, JobWorker, WorkPlan
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
@@ -31,6 +32,15 @@ class _Handle(WorkerHandle):
             return self.runner.session.workers.new(plan, shares_loop=False)
 
         super().__init__(self.runner.call(new_worker()), self.runner.call_soon, raise_errors=raise_errors)
+        self.direct = DirectThreadWorker(self.worker, self.call_soon)
+
+    def submit(self, hold: Hold) -> None:
+        """Let the worker send a job's outcome. Raises: ClientClosed."""
+        self.direct.submit(hold)
+
+    def acknowledge(self, hold: Hold) -> None:
+        """Send a job's outcome on this thread if that is possible, or else `submit` it."""
+        self.direct.run(self.direct.acknowledge(hold))
 
 
 class Job(HeldJob[T_co], eq=False):
@@ -86,7 +96,8 @@ class Job(HeldJob[T_co], eq=False):
         return self._suppresses(error)
 
     def _confirm(self) -> None:
-        self._handle.runner.call(self._handle.worker.confirm(self._hold))
+        if not self._hold.is_answered or self._hold.error is not None:
+            self._handle.runner.call(self._handle.worker.confirm(self._hold))
 
 
 class Jobs(Generic[T]):
@@ -107,6 +118,8 @@ class Jobs(Generic[T]):
     def __next__(self) -> Job[T]:
         handle = self._handle
         while (job := handle.next_in_stock(Job, self._codec)) is None:
+            if handle.direct.run(handle.direct.refill()):
+                continue
             if handle.worker.is_stopped or not handle.runner.call(handle.worker.refill(self._wait_s)):
                 self.close()
                 raise StopIteration

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import traceback
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -66,7 +66,7 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
     return {codec.topic: codec for codec in map(codec_of, topics)}
 
 
-class WorkerHandle:
+class WorkerHandle(ABC):
     """The program's side of a worker. Its jobs refer to it, and so keep the client open."""
 
     def __init__(
@@ -81,17 +81,19 @@ class WorkerHandle:
         with suppress(ClientClosed, AttributeError):  # the constructor may have failed
             self.call_soon(self.worker.close_soon)
 
+    @abstractmethod
     def submit(self, hold: Hold) -> None:
-        """Let the worker send a job's outcome. Raises: ClientClosed."""
-        self.call_soon(partial(self.worker.submit, hold))
+        """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
+
+    @abstractmethod
+    def acknowledge(self, hold: Hold) -> None:
+        """Begin to send an outcome whose confirmation the caller waits for next. Raises: ClientClosed."""
 
     def job(self, kind: type[J], hold: Hold, codec: ValueCodec) -> J | None:
         """The job for the program; None if its value does not have the topic's type, in which case it is rejected."""
-        found = hold.record
-        size = frames.HEADER_SIZE + len(found.value or b"") if hold.is_plain else 1
-        place, time_ms = (hold.topic, hold.partition, found.offset), found.timestamp_ms
-        record = Record(*place, found.value, found.key, tuple(found.headers), time_ms if time_ms >= 0 else None)
-        record.next_offset = found.offset + size
+        record = hold.record
+        if hold.is_plain:
+            record.next_offset = record.offset + frames.HEADER_SIZE + len(record.value or b"")
         if not codec.is_raw and isinstance(record := codec.typed(record), UndecodableMessage):
             try:
                 _ = record.value
@@ -143,12 +145,13 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
         """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        hold, text = self._hold, _reason(reason)
+        hold, text = self._hold, "" if reason == "" else _reason(reason)
         if hold.ack is not None and (hold.ack.outcome is not outcome or (hold.is_answered and hold.error is None)):
             why = ", since its worker was closed" if hold.is_given_up else ""
             raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
         hold.is_awaited = checked(wait, bool, "wait")
-        self._handle.submit(hold.decide(outcome, delay_ms, text))
+        send = self._handle.acknowledge if wait else self._handle.submit
+        send(hold.decide(outcome, delay_ms, text))
         return wait
 
     def _end_block(self, error: BaseException | None) -> bool:

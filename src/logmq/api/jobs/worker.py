@@ -9,27 +9,31 @@ has answered them.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import ceil
+from operator import call
 from secrets import randbits
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_in_doubt, is_transient
+from logmq.api.record import Record
 from logmq.api.tasks import Changes, Tasks
 from logmq.client.errors import TimedOut, refusal_of
-from logmq.errors import JobFinished, LogMQError, UnknownTopic
+from logmq.errors import JobFinished, LogMQError, UnknownTopic, UnreadableBatch
 from logmq.limits import UNANSWERED_TAKES_MAX
 from logmq.log_relay import logger
 from logmq.records import batches
-from logmq.records.records import BatchRecord
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import JobsRequest, JobsResponse
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, records_of
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
 
 _log = logger("logmq.jobs")
 
@@ -65,7 +69,7 @@ class Hold(Struct, eq=False):
     attempt: int
     attempts_max: int
     is_plain: bool
-    record: BatchRecord
+    record: Record[Any]
     ack: Ack | None = None
     is_awaited: bool = False
     """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
@@ -74,6 +78,8 @@ class Hold(Struct, eq=False):
     is_submitted: bool = False
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
+    waited_s: float = 0.0
+    """How much of the program's timeout a failed attempt on its own thread has used up."""
     is_answered: bool = False
     error: LogMQError | None = None
     """Why the broker refused `ack`, or refused to renew the lock."""
@@ -89,7 +95,7 @@ class Hold(Struct, eq=False):
 
 
 class JobWorker:
-    """Belongs to the event loop's thread, except where a member says otherwise."""
+    """Takes and acknowledges the jobs of one worker. Not thread-safe, except where a member says otherwise."""
 
     def __init__(
         self,
@@ -110,7 +116,7 @@ class JobWorker:
         """Held jobs that the program has not seen yet. Any thread may take them from the left."""
         self.is_stopped = False
         self._cluster = cluster
-        self._links = links
+        self.links = links
         self._on_end = on_end
         self._keep_locks = keep_locks
         self._loop = asyncio.get_running_loop()
@@ -123,11 +129,24 @@ class JobWorker:
         self._has_connected = self._has_ended = self._is_interrupted = self._is_prefetching = False
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
-        self._unanswered: list[int] = []
+        self.unanswered: list[int] = []
         """The ids of requests that may have locked jobs, but whose answers did not arrive."""
+        self.direct_take_id = 0
+        """The id of a take that a caller's thread has under way (direct.py), or 0."""
+        self._take_ids = itertools.count(randbits(62) + 1)
         self._pending: list[Hold] = []
         self._sending: asyncio.Task[None] | None = None
         self._acknowledging = cluster.retry(f"acknowledge jobs of group {plan.group}")
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it is running, and no outcome waits to be sent. For any thread."""
+        return not (self._pending or self.is_stopped)
+
+    @property
+    def may_take(self) -> bool:
+        """Whether the stock is used up, and no earlier take is under way or unanswered. For any thread."""
+        return not (self.stock or self._polls or self.unanswered or self._is_interrupted)
 
     # -- taking ------------------------------------------------------------------------------------------------------
 
@@ -181,12 +200,12 @@ class JobWorker:
             began_s = self._loop.time()
             poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
             try:
-                taken = await self._take_once(self._request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
+                taken = await self._take_once(self.take_request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
             except LogMQError as error:
                 pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
-            if (holds := self._hold(taken)) or (not taken and self._loop.time() >= deadline_s):
+            if (holds := self.hold(taken)) or (not taken and self._loop.time() >= deadline_s):
                 return holds
             if has_polled and not taken and self._loop.time() < began_s + _POLL_MIN_S:
                 await asyncio.wait([stop], timeout=_POLL_MIN_S)
@@ -194,9 +213,10 @@ class JobWorker:
             retry.restart()
         return []
 
-    def _request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
+    def take_request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
+        """A new request for jobs. For any thread."""
         wanted = dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms
-        return TakeRequest(*wanted, id=randbits(63), unanswered=self._unanswered[:])
+        return TakeRequest(*wanted, id=next(self._take_ids), unanswered=self.unanswered[:UNANSWERED_TAKES_MAX])
 
     async def _ask(
         self, acks: list[Ack], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None
@@ -204,13 +224,13 @@ class JobWorker:
         """Make one attempt. If its answer is lost, the next take has the broker return the jobs that were in it."""
         request = JobsRequest(self.plan.group, acks, take, keeps_locks=True)
         try:
-            response = await self._links.ask(request, timeout_s, stop)
+            response = await self.links.ask(request, timeout_s, stop)
         except BaseException as error:
-            if take is not None and _may_have_arrived(error) and len(self._unanswered) < UNANSWERED_TAKES_MAX:
-                self._unanswered.append(take.id)
+            if take is not None and may_have_arrived(error) and len(self.unanswered) < UNANSWERED_TAKES_MAX:
+                self.unanswered.append(take.id)
             raise
         if take is not None and take.unanswered:
-            self._unanswered = [id for id in self._unanswered if id not in take.unanswered]
+            self.unanswered[:] = [id for id in self.unanswered if id not in take.unanswered]
         return response
 
     async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Taken]:
@@ -223,39 +243,49 @@ class JobWorker:
             response = await self._ask([], request, timeout_s, stop)
         except UnknownTopic:
             self._known_topics.clear()
-            if self._loss_count == self._links.loss_count:
+            if self._loss_count == self.links.loss_count:
                 raise  # it was deleted
             response = JobsResponse()  # the broker may have lost it, so the next request creates it again
-        self._loss_count = self._links.loss_count
+        self._loss_count = self.links.loss_count
         return response.taken
 
-    def _hold(self, taken: list[Taken]) -> list[Hold]:
-        holds = [hold for one in taken for hold in self._unpack(one)]
+    def hold(self, taken: list[Taken], on_loop: Callable[[Callable[[], None]], object] = call) -> list[Hold]:
+        """Renew the locks of these jobs from now on. For any thread that passes the function that reaches the loop."""
+        holds: list[Hold] = []
+        for one in taken:
+            holds += self._unpack(one, on_loop)
+            if one.lock_ms / 1000 < self._lock_s:
+                on_loop(partial(self._renew_within, one.lock_ms / 1000))
         self.held.update(holds)
-        if taken and (lock_s := min([one.lock_ms for one in taken]) / 1000) < self._lock_s:
-            self._lock_s = lock_s
-            self._keep_locks(self, lock_s)
         return holds
 
-    def _unpack(self, taken: Taken) -> list[Hold]:
+    def _renew_within(self, lock_s: float) -> None:
+        if lock_s < self._lock_s and not self._has_ended:
+            self._lock_s = lock_s
+            self._keep_locks(self, lock_s)
+
+    def _unpack(self, taken: Taken, on_loop: Callable[[Callable[[], None]], object]) -> list[Hold]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
         holds: list[Hold] = []
         lock = taken.topic, taken.partition, taken.token, taken.lock_ms
+        source, count = RecordOrigin(taken.topic, taken.partition, 0), 0
         for position, header in batches.headers(taken.data):
-            first, end, problem = len(holds), len(holds) + header.record_count, ""
+            problem = ""
             try:
-                records = records_of(taken.data[position : position + header.size])
-            except LogMQError as error:
-                records = [BatchRecord(offset, -1, None, None) for offset in taken.offsets[first:end]]
-                problem = f"its record batch cannot be decoded: {error}"
-            holds += [
-                Hold(*lock, attempt, taken.attempts_max, taken.is_plain, record)
-                for attempt, record in zip(taken.attempts[first:end], records, strict=True)
-            ]
-            for hold in holds[first:] if problem else ():
-                _log.error("rejected %s: %s", hold, problem)
-                self.submit(hold.decide(Outcome.REJECT, None, problem))
-        return [hold for hold in holds if hold.ack is None]
+                records = records_of(taken.data, position, header, source)
+            except UnreadableBatch as error:
+                offsets = taken.offsets[count : count + header.record_count]
+                records = [Record(taken.topic, taken.partition, offset, None) for offset in offsets]
+                problem = f"its record batch cannot be decoded: {error.__cause__}"
+            for record in records:
+                hold = Hold(*lock, taken.attempts[count], taken.attempts_max, taken.is_plain, record)
+                count += 1
+                if problem:
+                    _log.error("rejected %s: %s", hold, problem)
+                    on_loop(partial(self.submit, hold.decide(Outcome.REJECT, None, problem)))
+                else:
+                    holds.append(hold)
+        return holds
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
@@ -270,10 +300,10 @@ class JobWorker:
     async def confirm(self, hold: Hold) -> None:
         """Wait for the answer to a job that was submitted. Raises: its refusal; TimedOut, while sending goes on."""
         try:
-            if not await self._wait(lambda: hold.is_answered, self._cluster.timeout_s):
+            if not await self._wait(lambda: hold.is_answered, self._cluster.timeout_s - hold.waited_s):
                 raise self._timed_out(hold)
         finally:
-            hold.is_awaited = False
+            hold.is_awaited, hold.waited_s = False, 0.0
         if hold.error is not None:
             raise hold.error
 
@@ -316,13 +346,13 @@ class JobWorker:
                 self._let_locks_expire()
             del self._pending[: len(batch)]
             for hold, refusal in zip(batch, errors, strict=True):
-                _answer(hold, refusal)
+                answer(hold, refusal)
             self._acknowledging.restart()
             self._changed()
 
     def _let_locks_expire(self) -> None:
         """Make the broker stop keeping the locks of jobs that were given up. Those of held jobs are renewed at once."""
-        self._links.close()
+        self.links.close()
         if self._lock_s != _NEVER:
             self._keep_locks(self, self._lock_s)
 
@@ -331,28 +361,43 @@ class JobWorker:
         plan, acks = self.plan, [hold.ack for hold in batch if hold.ack is not None]
         self._is_prefetching = bool(plan.prefetch and not (self.stock or self._polls or self.is_stopped))
         self._is_prefetching &= self._acknowledging.error is None
-        take = self._request(plan.topics, plan.prefetch, 0) if self._is_prefetching else None
+        take = self.take_request(plan.topics, plan.prefetch, 0) if self._is_prefetching else None
         try:
             response = await self._ask(acks, take, self._acknowledging.attempt_s, None)
         except BaseException as error:
             for hold in batch:
-                hold.is_in_doubt |= _may_have_arrived(error)
+                hold.is_in_doubt |= may_have_arrived(error)
             raise
         finally:
             self._is_prefetching = False
-        self.stock.extend(self._hold(response.taken))
+        self.stock.extend(self.hold(response.taken))
         if self.is_stopped:
             self._return_stock()
-        return list(map(_error_of, batch, response.refusals))
+        return list(map(error_of, batch, response.refusals))
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def stop_soon(self) -> None:
         """Take no more jobs, and give back those that the program has not seen. It can still acknowledge the others."""
-        self.is_stopped = True
+        was_stopped, self.is_stopped = self.is_stopped, True
         self.interrupt()
+        if not was_stopped:
+            if take_id := self.direct_take_id:
+                self.unanswered.append(take_id)
+            self.return_unanswered()
         self._return_stock()
         self._changed()
+
+    def return_unanswered(self) -> None:
+        """Make one attempt to give back the jobs whose answers have not arrived. Only a take can name them."""
+
+        async def take() -> list[Hold]:
+            return self.hold((await self._ask([], request, _GOODBYE_S, None)).taken)
+
+        if self.unanswered and self.plan.topics and not self._has_ended:
+            request, stop = self.take_request(self.plan.topics, 1, 0), self._loop.create_future()
+            self._polls.add(stop)
+            self._tasks.start(take()).add_done_callback(lambda poll: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:
         """The same, and wait until the broker has answered. Logs a warning if it does not."""
@@ -376,7 +421,7 @@ class JobWorker:
         await self.stop(is_hurried=is_hurried)
         await self._tasks.cancel()
         if self._pending or self._polls:
-            self._links.close()  # so that the locks expire
+            self.links.close()  # so that the locks expire
         for hold in self._pending:
             hold.error, hold.is_answered = self._timed_out(hold), True
         self._pending.clear()
@@ -414,7 +459,7 @@ def _result_or_nothing(poll: asyncio.Task[list[Hold]]) -> list[Hold]:
     return [] if poll.cancelled() or poll.exception() is not None else poll.result()
 
 
-def _may_have_arrived(error: BaseException) -> bool:
+def may_have_arrived(error: BaseException) -> bool:
     """Whether the broker may have carried out a request that failed or was cancelled like this."""
     return is_in_doubt(error) or not isinstance(error, LogMQError)
 
@@ -431,15 +476,17 @@ def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
     return pause_s
 
 
-def _error_of(hold: Hold, refusal: EncodedError | None) -> LogMQError | None:
+def error_of(hold: Hold, refusal: EncodedError | None) -> LogMQError | None:
     """The error for the broker's answer. It refuses a repeated DONE if the first one arrived, which is a success."""
+    if refusal is None:
+        return None
     is_repeated_done = hold.is_in_doubt and hold.ack is not None and hold.ack.outcome is Outcome.DONE
-    if refusal is None or (is_repeated_done and refusal.kinds[0] == JobFinished.__name__):
+    if is_repeated_done and refusal.kinds[0] == JobFinished.__name__:
         return None
     return refusal_of(refusal.kinds, refusal.sentence)
 
 
-def _answer(hold: Hold, error: LogMQError | None) -> None:
+def answer(hold: Hold, error: LogMQError | None) -> None:
     """Note the broker's answer."""
     assert hold.ack is not None
     hold.error, hold.is_answered = error, True

@@ -27,6 +27,8 @@ from logmq.records.markers import is_commit
 from logmq.records.records import MalformedRecord, batch_of, headers_at, varint, varint_at
 
 _REMEMBERED_MAX = 16_384
+_FIRST_HEAD = b"\x00\x00\x00"
+"""The attributes, the time delta and the offset delta of a batch's first record."""
 NULL = b"\x01"
 """The length of a key or value that is absent."""
 
@@ -56,18 +58,21 @@ def encode_batch(
 ) -> bytes:
     """A batch of records. A body is a record's key, value and headers, encoded."""
     count, first_ms = len(bodies), times_ms[0]
-    after_size = {time_ms: b"\x00" + VARINTS[time_ms - first_ms] for time_ms in set(times_ms)}  # attributes, time
-    heads = list(map(add, map(after_size.__getitem__, times_ms), map(VARINTS.__getitem__, range(count))))
-    pieces = [b""] * (3 * count)
-    pieces[0::3] = map(VARINTS.__getitem__, map(add, map(len, heads), map(len, bodies)))
-    pieces[1::3], pieces[2::3] = heads, bodies
+    if count == 1:
+        pieces = [VARINTS[len(_FIRST_HEAD) + len(bodies[0])], _FIRST_HEAD, bodies[0]]
+    else:
+        after_size = {time_ms: b"\x00" + VARINTS[time_ms - first_ms] for time_ms in set(times_ms)}  # attributes, time
+        heads = list(map(add, map(after_size.__getitem__, times_ms), map(VARINTS.__getitem__, range(count))))
+        pieces = [b""] * (3 * count)
+        pieces[0::3] = map(VARINTS.__getitem__, map(add, map(len, heads), map(len, bodies)))
+        pieces[1::3], pieces[2::3] = heads, bodies
     return batch_of(
         body=b"".join(pieces),
         base_offset=0,
         last_offset_delta=count - 1,
         record_count=count,
         base_timestamp_ms=first_ms,
-        max_timestamp_ms=max(after_size),
+        max_timestamp_ms=max(times_ms),
         attributes=TRANSACTIONAL if transactional else 0,
         producer=(*producer, sequence),
     )
@@ -108,10 +113,12 @@ def decode_batches(
         elif header.attributes & TRANSACTIONAL and header.producer_id in aborting:
             yield [], end
         else:
-            yield _decode_batch(data[position + HEADER_SIZE : position + header.size], header, source), end
+            yield _at_first_bytes(records_of(data, position, header, source), header), end
 
 
-def _decode_batch(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:
+def records_of(data: bytes, position: int, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:
+    """The records of the batch at `position`, with bytes as values. Raises: UnreadableBatch."""
+    body = data[position + HEADER_SIZE : position + header.size]
     try:
         records = _records_in(decompress(header.compression, body, DECOMPRESSED_SIZE_MAX), header, source)
     except (LogMQError, IndexError) as error:
@@ -119,6 +126,10 @@ def _decode_batch(body: bytes, header: BatchHeader, source: RecordOrigin) -> lis
     if header.attributes & LOG_APPEND_TIME or header.base_timestamp_ms < 0:
         for record in records:
             record.timestamp_ms = None if header.max_timestamp_ms < 0 else header.max_timestamp_ms
+    return records
+
+
+def _at_first_bytes(records: list[Record[Any]], header: BatchHeader) -> list[Record[Any]]:
     if records and _is_of_plain_topic(records[0], header):
         for record in records:
             record.offset = record.next_offset - frames.HEADER_SIZE - len(record.value)

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 _NULL = _NO_TAGS = b"\x00"
+_ONE_BYTE = [bytes([number]) for number in range(0x80)]
 
 
 class FieldCodec(NamedTuple):
@@ -29,7 +30,10 @@ def _fixed(layout: str) -> FieldCodec:
     return FieldCodec(packing.pack, lambda data, position: (unpack(data, position)[0], position + size))
 
 
-def _unsigned(number: int) -> bytes:
+def unsigned(number: int) -> bytes:
+    """An unsigned varint."""
+    if number < 0x80:
+        return _ONE_BYTE[number]
     encoded = bytearray()
     while number >= 0x80:
         encoded.append(number & 0x7F | 0x80)
@@ -38,7 +42,8 @@ def _unsigned(number: int) -> bytes:
     return bytes(encoded)
 
 
-def _read_unsigned(data: bytes, position: int) -> tuple[int, int]:
+def read_unsigned(data: bytes, position: int) -> tuple[int, int]:
+    """The unsigned varint at `position`, and the position after it."""
     number = shift = 0
     while (byte := data[position]) >= 0x80:
         number |= (byte & 0x7F) << shift
@@ -47,11 +52,11 @@ def _read_unsigned(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _write_bytes(value: bytes | None) -> bytes:
-    return _NULL if value is None else _unsigned(len(value) + 1) + value
+    return _NULL if value is None else unsigned(len(value) + 1) + value
 
 
 def _read_bytes(data: bytes, position: int) -> tuple[bytes, int]:
-    size, position = _read_unsigned(data, position)
+    size, position = read_unsigned(data, position)
     end = position + max(size - 1, 0)
     return data[position:end], end
 
@@ -71,10 +76,10 @@ def array(item: FieldCodec) -> FieldCodec:
     """A list of items."""
 
     def write(values: list[Any] | None) -> bytes:
-        return _NULL if values is None else _unsigned(len(values) + 1) + b"".join(map(item.write, values))
+        return _NULL if values is None else unsigned(len(values) + 1) + b"".join(map(item.write, values))
 
     def read(data: bytes, position: int) -> tuple[list[Any], int]:
-        count, position = _read_unsigned(data, position)
+        count, position = read_unsigned(data, position)
         values = []
         for _ in range(count - 1):
             value, position = item.read(data, position)
@@ -117,9 +122,9 @@ def after_tags(data: bytes, position: int) -> int:
     """The position after the tagged fields that begin at `position`."""
     if not data[position]:
         return position + 1
-    count, position = _read_unsigned(data, position)
+    count, position = read_unsigned(data, position)
     for _ in range(count):
-        _, position = _read_unsigned(data, position)
-        size, position = _read_unsigned(data, position)
+        _, position = read_unsigned(data, position)
+        size, position = read_unsigned(data, position)
         position += size
     return position

@@ -16,8 +16,9 @@ from dataclasses import replace
 import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
-from logmq.api.kafka.retry import is_transient
+from logmq.api.kafka.retry import full_attempt_s, is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.errors import LogMQError
@@ -32,7 +33,7 @@ _IDLE_LINKS_MAX = 256
 
 
 class JobLinks:
-    """Belongs to the event loop's thread."""
+    """The connections of one worker. Only `direct` and `ask_directly` are thread-safe."""
 
     def __init__(self, cluster: ClusterClient) -> None:
         self.loss_count = 0
@@ -41,6 +42,11 @@ class JobLinks:
         self._idle: dict[Address, list[KafkaLink]] = {}
         self._busy: set[KafkaLink] = set()
         self._coordinators: dict[str, Address] = {}
+        self.reached: dict[str, KafkaLink] = {}
+        """For each group, the connection on which its coordinator has answered the last request."""
+        self.attempt_s = full_attempt_s(cluster.timeout_s)
+        """How long the first attempt of a call may wait."""
+        self.direct = DirectLinks(cluster.watchdog)
 
     async def ask(
         self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None = None
@@ -54,10 +60,21 @@ class JobLinks:
         except LogMQError as error:
             self.loss_count += is_transient(error)
             self._coordinators.pop(request.group, None)
+            self.reached.pop(request.group, None)
+            raise
+
+    def ask_directly(self, link: DirectLink, request: JobsRequest) -> JobsResponse:
+        """Make one attempt on the caller's thread, and block. Raises: LogMQError."""
+        try:
+            data = link.exchange(_key_of(request), 0, _ENCODER.encode(request), self.attempt_s)
+            return self._checked(_decoded(data, link.address), request.group, link.address)
+        except BaseException:
+            self.direct.rest()
             raise
 
     def close(self) -> None:
         """Close all connections, so that the broker keeps no locks for them. The next request opens a new one."""
+        self.direct.close()
         while self._busy:
             self._busy.pop().close()
         while self._idle:
@@ -70,7 +87,8 @@ class JobLinks:
         link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s, self._cluster.watchdog)
         self._busy.add(link)
         try:
-            response = _decoded(await _exchange(link, request, timeout_s, stop), address)
+            answer = link.exchange(_key_of(request), 0, _ENCODER.encode(request), timeout_s)
+            response = _decoded(await (answer if stop is None else _ended_by(stop, link, answer, timeout_s)), address)
         except BaseException:
             link.close()  # which makes the broker stop waiting for jobs, and keep none that it has sent
             raise
@@ -80,11 +98,17 @@ class JobLinks:
             idle.append(link)
         else:
             link.close()
+        self._coordinators[request.group], self.reached[request.group] = address, link
+        return self._checked(response, request.group, address)
+
+    def _checked(self, response: JobsResponse, group: str, address: Address) -> JobsResponse:
+        """Follow the coordinator that a response names. Raises: its error."""
         if response.error is not None:
             raise refusal_of(response.error.kinds, response.error.sentence)
         if response.coordinator is not None:
             host, port = response.coordinator
-            self._coordinators[request.group] = replace(address, host=host, port=port)
+            self._coordinators[group] = replace(address, host=host, port=port)
+            self.reached.pop(group, None)
         return response
 
     def _idle_link(self, address: Address) -> KafkaLink | None:
@@ -96,21 +120,22 @@ class JobLinks:
         return None
 
 
-async def _exchange(
-    link: KafkaLink, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
+async def _ended_by(
+    stop: asyncio.Future[None], link: KafkaLink, answer: asyncio.Future[bytes], timeout_s: float
 ) -> bytes:
     def end_wait(_: object) -> None:
         with suppress(ConnectionLost):
             link.exchange(TAKE_JOBS, 0, _NOTHING, timeout_s).cancel()
 
-    if stop is not None:
-        stop.add_done_callback(end_wait)
+    stop.add_done_callback(end_wait)
     try:
-        key = ACKNOWLEDGE_JOBS if request.acks else TAKE_JOBS
-        return await link.exchange(key, 0, _ENCODER.encode(request), timeout_s)
+        return await answer
     finally:
-        if stop is not None:
-            stop.remove_done_callback(end_wait)
+        stop.remove_done_callback(end_wait)
+
+
+def _key_of(request: JobsRequest) -> int:
+    return ACKNOWLEDGE_JOBS if request.acks else TAKE_JOBS
 
 
 def _decoded(data: bytes, address: Address) -> JobsResponse:

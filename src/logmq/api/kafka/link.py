@@ -28,11 +28,13 @@ from logmq.clock import monotonic
 
 CLIENT_ID = "logmq-python"
 _HEAD = struct.Struct(">ihhih")
-_RESPONSE_HEAD = struct.Struct(">ii")
-_SIZE_SIZE = 4
-_SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
+RESPONSE_HEAD = struct.Struct(">ii")
+SIZE_SIZE = 4
+SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
 """Key, version and body of the one request that has no flexible version."""
 _CONNECT_TIMEOUT_S = 10.0
+_FINAL_REFUSALS = (b"ERR WRON", b"ERR TLS_")
+"""WRONG_PROTOCOL and TLS_REQUIRED, as far as they fit into the head of a response."""
 
 
 def process_name() -> str:
@@ -43,6 +45,17 @@ def process_name() -> str:
 def connection_lost(address: Address, reason: str) -> ConnectionLost:
     """The error for a connection that has ended or was given up."""
     return ConnectionLost(f"the connection to {address} is lost: {reason}")
+
+
+def framed(key: int, version: int, correlation: int, client_id: bytes, body: bytes) -> bytes:
+    """A request with its size and header."""
+    size = _HEAD.size - SIZE_SIZE + len(client_id) + len(body)
+    return _HEAD.pack(size, key, version, correlation, len(client_id)) + client_id + body
+
+
+def login_request(login: Login) -> dict[str, Any]:
+    """The SaslAuthenticate request for SASL PLAIN."""
+    return {"message": f"\0{login.user}\0{login.password}".encode()}
 
 
 class Receiver(Protocol):
@@ -62,7 +75,7 @@ class KafkaLink(asyncio.Protocol):
     """One connection."""
 
     def __init__(self, address: Address, client_id: str, watchdog: Watchdog) -> None:
-        self._address = address
+        self.address = address
         self._watchdog = watchdog
         self._client_id = client_id.encode()
         self._loop = asyncio.get_running_loop()
@@ -70,37 +83,34 @@ class KafkaLink(asyncio.Protocol):
         self._received = bytearray()
         self._waiting: deque[tuple[Receiver, Wait]] = deque()
         self._sent_count = 0
+        self.peer: tuple[Any, ...] = ()
+        """The socket address that the broker's name was resolved to."""
         self.is_open = True
         self.has_answered = False
-        """Whether the broker has answered any request."""
+        """Whether the broker has answered any request, if only by refusing the connection."""
 
-    async def ask(
-        self, api: RequestType, request: dict[str, Any], timeout_s: float, partition: tuple[str, int] | None = None
-    ) -> Any:
+    async def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
         """The response to a request. Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation."""
-        data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s, partition)
+        data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
         try:
             return api.response.read(data, after_tags(data, 0))[0]
         except (IndexError, struct.error):
-            raise self._wrong_protocol() from None
+            raise self.wrong_protocol() from None
 
     async def log_in(self, login: Login, timeout_s: float) -> None:
         """Log in with SASL PLAIN. Raises: AuthenticationFailed, and as `ask`."""
-        await self.exchange(*_SASL_HANDSHAKE, timeout_s)
-        message = f"\0{login.user}\0{login.password}".encode()
-        answer = await self.ask(SASL_AUTHENTICATE, {"message": message}, timeout_s)
+        await self.exchange(*SASL_HANDSHAKE, timeout_s)
+        answer = await self.ask(SASL_AUTHENTICATE, login_request(login), timeout_s)
         check(answer.code, f"user {login.user!r}", answer.reason)
 
     def close(self) -> None:
         """Close the connection; requests in flight get ConnectionLost."""
         self._lose("this program closed it")
 
-    def exchange(
-        self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None = None
-    ) -> asyncio.Future[bytes]:
+    def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> asyncio.Future[bytes]:
         """Send an encoded request. Cancelling the future drops its response. Raises: as `ask`."""
         response: asyncio.Future[bytes] = self._loop.create_future()
-        self.post(key, version, body, timeout_s, partition, response)
+        self.post(key, version, body, timeout_s, None, response)
         return response
 
     def post(
@@ -108,50 +118,56 @@ class KafkaLink(asyncio.Protocol):
     ) -> None:
         """Send an encoded request, perhaps for a `partition` that the broker leads. Raises: ConnectionLost."""
         if not self.is_open or self._transport is None or self._transport.is_closing():
-            raise ConnectionLost(f"the connection to {self._address} is lost")
-        name, correlation = self._client_id, self._sent_count & 0x7FFFFFFF
-        size = _HEAD.size - _SIZE_SIZE + len(name) + len(body)
-        self._transport.write(_HEAD.pack(size, key, version, correlation, len(name)) + name + body)
+            raise ConnectionLost(f"the connection to {self.address} is lost")
+        self._transport.write(framed(key, version, self._sent_count & 0x7FFFFFFF, self._client_id, body))
         self._sent_count += 1
-        wait = Wait(self._address, monotonic(), timeout_s, self._lose, partition)
+        wait = Wait(self.address, monotonic(), timeout_s, self._lose, partition)
         self._waiting.append((to, wait))
         self._watchdog.watch(wait)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""
         self._transport = cast(asyncio.Transport, transport)
+        self.peer = transport.get_extra_info("peername") or ()
         with suppress(OSError):  # the connection is gone already
-            descriptor = transport.get_extra_info("socket").fileno()
-            _SOCKETS[self] = descriptor, os.fstat(descriptor)
+            release_after_fork(self, transport.get_extra_info("socket").fileno())
 
     def data_received(self, data: bytes) -> None:
         """Called by the loop for each chunk."""
         received = self._received
         received += data
-        while len(received) >= _RESPONSE_HEAD.size:
-            size, correlation = _RESPONSE_HEAD.unpack_from(received)
+        while len(received) >= RESPONSE_HEAD.size:
+            size, correlation = RESPONSE_HEAD.unpack_from(received)
             expected = (self._sent_count - len(self._waiting)) & 0x7FFFFFFF
-            if not self._waiting or correlation != expected or size < _SIZE_SIZE:
-                self._end(self._wrong_protocol())
+            if not self._waiting or correlation != expected or size < SIZE_SIZE:
+                self._end(self._unexpected(bytes(received)))
                 return
-            if len(received) < _SIZE_SIZE + size:
+            if len(received) < SIZE_SIZE + size:
                 return
             self.has_answered = True
             receiver, wait = self._waiting.popleft()
             self._watchdog.forget(wait)
             if not receiver.done():
-                receiver.set_result(bytes(memoryview(received)[_RESPONSE_HEAD.size : _SIZE_SIZE + size]))
-            del received[: _SIZE_SIZE + size]
+                receiver.set_result(bytes(memoryview(received)[RESPONSE_HEAD.size : SIZE_SIZE + size]))
+            del received[: SIZE_SIZE + size]
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the loop, once."""
         self._lose(str(exc) if exc else "the broker closed it")
 
-    def _wrong_protocol(self) -> ProtocolViolation:
-        return ProtocolViolation(f"the server at {self._address} does not speak Kafka's protocol")
+    def wrong_protocol(self) -> ProtocolViolation:
+        """The error for a response that cannot be parsed."""
+        return ProtocolViolation(f"the server at {self.address} does not speak Kafka's protocol")
+
+    def _unexpected(self, data: bytes) -> ClientError:
+        """A broker that refuses a connection before it knows its protocol answers with a line of the text protocol."""
+        if self.has_answered or not data.startswith(b"ERR ") or data.startswith(_FINAL_REFUSALS):
+            return self.wrong_protocol()
+        self.has_answered = True
+        return connection_lost(self.address, data[4:300].decode(errors="replace").strip())
 
     def _lose(self, reason: str) -> None:
-        self._end(connection_lost(self._address, reason))
+        self._end(connection_lost(self.address, reason))
 
     def _end(self, error: ClientError) -> None:
         self.is_open = False
@@ -165,8 +181,13 @@ class KafkaLink(asyncio.Protocol):
             self._transport.abort()
 
 
-_SOCKETS: WeakKeyDictionary[KafkaLink, tuple[int, os.stat_result]] = WeakKeyDictionary()
+_SOCKETS: WeakKeyDictionary[object, tuple[int, os.stat_result]] = WeakKeyDictionary()
 """The descriptor and the identity of each open connection."""
+
+
+def release_after_fork(link: object, descriptor: int) -> None:
+    """Make forked children let go of a socket, for as long as `link` exists. Raises: OSError."""
+    _SOCKETS[link] = descriptor, os.fstat(descriptor)
 
 
 def _release_sockets() -> None:
@@ -213,15 +234,18 @@ class Links:
         self._open: dict[Address, KafkaLink] = {}
         self._opening: dict[Address, asyncio.Lock] = {}
 
+    def open(self, address: Address | None) -> KafkaLink | None:
+        """The connection to a broker, if it is open. For any thread."""
+        link = None if address is None else self._open.get(address)
+        return link if link is not None and link.is_open else None
+
     async def to(self, address: Address, timeout_s: float) -> KafkaLink:
         """The connection to a broker. Raises: as `open_link`."""
-        link = self._open.get(address)
-        if link is not None and link.is_open:
+        if (link := self.open(address)) is not None:
             return link
         try:
             async with asyncio.timeout(timeout_s), self._opening.setdefault(address, asyncio.Lock()):
-                link = self._open.get(address)
-                if link is None or not link.is_open:
+                if (link := self.open(address)) is None:
                     link = self._open[address] = await open_link(address, self._client_id, timeout_s, self._watchdog)
                 return link
         except TimeoutError:

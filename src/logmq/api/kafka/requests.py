@@ -1,6 +1,6 @@
 """The requests that the client sends, each in one version, with their responses and error codes.
 
-Source: https://kafka.apache.org/protocol
+produce.py has Produce. Source: https://kafka.apache.org/protocol
 """
 
 from __future__ import annotations
@@ -52,13 +52,6 @@ _ASSIGNED = array(structure(id=UUID, partitions=_NUMBERS))
 _PRODUCER = structure(throttle_ms=INT32, code=INT16, producer_id=INT64, epoch=INT16)
 
 # fmt: off
-PRODUCE = RequestType(0, 12,
-    structure(transactional_id=STRING, acks=always(INT16, -1), timeout_ms=INT32, topics=_by_topic(records=BYTES)),
-    structure(
-        topics=_by_topic(code=INT16, base_offset=INT64, append_time_ms=INT64, log_start_offset=INT64,
-            record_errors=array(structure(index=INT32, reason=STRING)), reason=STRING),
-        throttle_ms=INT32))
-
 FETCH = RequestType(1, 13,
     structure(replica=_UNKNOWN, wait_ms=INT32, size_min=always(INT32, 1), size_max=INT32, isolation=_READ_COMMITTED,
         session=always(INT32, 0), session_epoch=_UNKNOWN,

@@ -41,6 +41,11 @@ def is_in_doubt(error: BaseException) -> bool:
     return isinstance(error, ConnectionLost | Unavailable)
 
 
+def full_attempt_s(timeout_s: float) -> float:
+    """How long the first attempt of a call with this timeout may wait for an answer."""
+    return max(ATTEMPT_MIN_S, min(timeout_s, max(_ATTEMPT_S, timeout_s / 3)))
+
+
 def _with_hint(error: LogMQError) -> str:
     return f"{error}; is it running? start it with: logmq serve" if isinstance(error, CannotConnect) else str(error)
 
@@ -80,12 +85,7 @@ class Retry:
     @property
     def attempt_s(self) -> float:
         """How long the next attempt may wait for an answer."""
-        return max(ATTEMPT_MIN_S, min(self.left_s, self.full_attempt_s))
-
-    @property
-    def full_attempt_s(self) -> float:
-        """The same for an attempt that also serves calls with later deadlines."""
-        return max(ATTEMPT_MIN_S, min(self._timeout_s, max(_ATTEMPT_S, self._timeout_s / 3)))
+        return max(ATTEMPT_MIN_S, min(self.left_s, full_attempt_s(self._timeout_s)))
 
     def failed(self, error: LogMQError) -> float:
         """Note a transient failure; returns how long to pause."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Mapping
 
@@ -13,8 +12,9 @@ from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ProtocolViolation
 from logmq.client.http_link import RequestRefused
+from logmq.clock import monotonic
 from logmq.wire.http.records import SHOW_PARTITIONER
-from logmq.wire.partitioner import KeyHash
+from logmq.wire.partitioner import PARTITIONERS, KeyHash
 
 _FRESH_S = 5.0
 """For how long a topic's layout is used, and so how soon keys follow partitions that were added."""
@@ -25,18 +25,19 @@ class Route:
 
     def __init__(self, cluster: ClusterClient, topic: str) -> None:
         self._cluster = cluster
-        self._loop = asyncio.get_running_loop()
         self._fresh_until_s = float("-inf")
         self._key_hash: KeyHash = "murmur2"
         self._has_keys = False
-        self._turn = -1
+        self.turn = -1
+        """Advances whenever messages are placed. Those without a key go to the partition after it."""
         self.topic = topic
         self.layout = Layout(b"", ())
         self.partition_count = 0
 
     def leader(self, partition: int) -> Address | None:
         """The leader of a partition; None if there is none."""
-        return self.layout.leaders[partition] if partition < self.partition_count else None
+        leaders = self.layout.leaders
+        return leaders[partition] if partition < len(leaders) else None
 
     def expire(self) -> None:
         """Make the next message wait for `refresh`."""
@@ -45,24 +46,24 @@ class Route:
     def can_place(self, messages: list[Outgoing]) -> bool:
         """Whether `place` can be called without a `refresh` before it."""
         if not self._has_keys and any(one.key is not None for one in messages):
-            self._has_keys = True
             self.expire()
+            self._has_keys = True
         named = [one.partition for one in messages if one.partition is not None]
-        return self._loop.time() < self._fresh_until_s and (not named or max(named) < self.partition_count)
+        return monotonic() < self._fresh_until_s and (not named or max(named) < self.partition_count)
 
     async def refresh_leaders(self, timeout_s: float) -> None:
         """Look up the topic, which the broker creates if it is missing and that is allowed. One attempt."""
         self.layout = await self._cluster.layout(self.topic, timeout_s, create=True)
         if len(self.layout.leaders) != self.partition_count:
-            self.partition_count = len(self.layout.leaders)
             self.expire()
+            self.partition_count = len(self.layout.leaders)
 
     async def refresh(self, timeout_s: float) -> None:
         """Look up the topic and how its keys are placed. One attempt."""
         await self.refresh_leaders(timeout_s)
         if self._has_keys and self.partition_count > 1:
             self._key_hash = await self._key_hash_in_use(timeout_s)
-        self._fresh_until_s = self._loop.time() + _FRESH_S
+        self._fresh_until_s = monotonic() + _FRESH_S
 
     async def _key_hash_in_use(self, timeout_s: float) -> KeyHash:
         """murmur2, as in Kafka's Java client, unless the broker has found that librdkafka places the topic's keys."""
@@ -75,10 +76,21 @@ class Route:
             return "murmur2"
         return "crc32" if answer.partitioner == "crc32" else "murmur2"
 
+    def partition_of(self, message: Outgoing) -> int | None:
+        """The partition that `place` would choose for one message; None if it needs a `refresh`. For any thread."""
+        count = self.partition_count
+        if monotonic() >= self._fresh_until_s or (message.key is not None and not self._has_keys):
+            return None
+        if message.partition is not None:
+            return message.partition if message.partition < count else None
+        if message.key is not None and count > 1:
+            return PARTITIONERS[self._key_hash](message.key, count)
+        return (self.turn + 1) % count
+
     def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:
         """The messages by partition. Those without key and partition stay together, in a partition chosen in turn."""
         count = self.partition_count
-        self._turn = default = (self._turn + 1) % count
+        self.turn = default = (self.turn + 1) % count
         keys = [one.key for one in messages if one.key is not None and one.partition is None] if count > 1 else []
         of_keys = partitions_of(keys, count, self._key_hash)
         placed: dict[int, list[Outgoing]] = defaultdict(list)

@@ -12,6 +12,7 @@ last moved. The messages of an interrupted call are removed in the same way.
 from __future__ import annotations
 
 import asyncio
+import struct
 from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
@@ -19,17 +20,20 @@ from functools import partial
 from itertools import accumulate, filterfalse, groupby
 from math import inf
 from operator import attrgetter
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.requests import INIT_PRODUCER_ID, PRODUCE, Code, check, refusal
-from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, is_in_doubt, is_transient
+from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
+from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
+from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
 from logmq.api.sending.routing import Route
 from logmq.api.tasks import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
+from logmq.clock import monotonic
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.limits import KIB, MIB
 from logmq.records import frames
@@ -41,7 +45,7 @@ _BATCH_COUNT_MAX = 8_000
 _REQUEST_SIZE_MAX = 8 * MIB
 _REQUEST_LIMIT = 100 * MIB
 """By default a broker closes the connection at a larger request, without an answer."""
-_SEQUENCE_MASK = 0x7FFFFFFF
+SEQUENCE_MASK = 0x7FFFFFFF
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
@@ -63,6 +67,24 @@ class SendListener(Protocol):
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """These messages were not stored; with OutcomeUnknown they may have been."""
+
+
+class FailedAttempt(NamedTuple):
+    """An attempt at one message that was made elsewhere. Without a `producer`, it did not get as far as sending it."""
+
+    route: Route
+    partition: int
+    began_s: float
+    outcome: ProduceResult | LogMQError
+    producer: ClientProducer | None = None
+    sequence: int = 0
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the broker may have stored the message."""
+        outcome = self.outcome
+        error = refusal(outcome.code, "", outcome.reason) if isinstance(outcome, ProduceResult) else outcome
+        return self.producer is not None and is_in_doubt(error)
 
 
 class _Nobody:
@@ -91,7 +113,6 @@ class _Lane:
         """The messages in flight, or waiting to be sent again."""
         self.sent_s: float | None = None
         """When the batch was sent, while it waits for the answer."""
-        self.is_busy = False
         self.retry: Retry | None = None
         self.count_max = _BATCH_COUNT_MAX
         """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
@@ -107,8 +128,9 @@ class _Lane:
         if not self.batch:
             if producer != self.producer:
                 self.producer, self.sequence = producer, 0
-            bodies = list(map(_BODY, self.queue[: self.count_max]))
-            count = max(1, bisect_right(list(accumulate(map(len, bodies))), size_max))
+            bodies, count = list(map(_BODY, self.queue[: self.count_max])), 1
+            if len(bodies) > 1:
+                count = max(1, bisect_right(list(accumulate(map(len, bodies))), size_max))
             self.batch = self.queue[:count]
             del self.queue[:count]
             times = list(map(_TIME, self.batch))
@@ -121,8 +143,39 @@ class _Lane:
         return batch
 
 
+class _Request:
+    """A Produce request that is under way, and the `Receiver` of its response."""
+
+    __slots__ = ("_link", "_sender", "lanes", "sent")
+
+    def __init__(self, sender: Sender, link: KafkaLink, lanes: list[_Lane]) -> None:
+        self._sender = sender
+        self._link = link
+        self.lanes = lanes
+        self.sent: dict[tuple[str, int], _Lane] = {}
+
+    def done(self) -> bool:
+        return self._sender._is_closed
+
+    def set_result(self, response: bytes) -> None:
+        try:
+            results = {self.sent[one.topic, one.partition]: one for one in produce_results(response)}
+        except (LookupError, struct.error):
+            self.set_exception(self._link.wrong_protocol())
+        else:
+            self._sender._answered(self.lanes, results)
+
+    def set_exception(self, error: Exception) -> None:
+        for lane in self.sent.values():
+            _retry_of(lane).in_doubt = True
+        self._sender._attempted(self.lanes, dict.fromkeys(self.lanes, error))
+
+
 class Sender:
-    """Belongs to the event loop's thread. Messages wait for the tasks in `held_by` that run when they are submitted."""
+    """Queues, batches and retries the messages of one producer. Not thread-safe.
+
+    Messages wait for the tasks in `held_by` that run when they are submitted.
+    """
 
     def __init__(
         self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, transactional_id: str | None = None
@@ -138,11 +191,21 @@ class Sender:
         """For the topics in `_unrouted` that are being looked up."""
         self._lanes: dict[tuple[str, int], _Lane] = {}
         self._timer: asyncio.Handle | None = None
+        self._busy: set[_Lane] = set()
+        self._new_topics: list[str] = []
         self._ready: list[_Lane] = []
+        """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
+        self._is_flush_due = False
+        self._attempt_s = full_attempt_s(cluster.timeout_s)
         self._is_closed = False
         self._getting_id = asyncio.Lock()
         self.producer: ClientProducer | None = None
         """Requested when it is needed; a transaction sets its own."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no message waits or is under way. For any thread."""
+        return not (self._unrouted or self._busy)
 
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
         """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
@@ -155,7 +218,26 @@ class Sender:
             self._unrouted[topic] += messages
         else:
             self._unrouted[topic] = messages
-            self._loop.call_soon(self._route, topic)
+            self._new_topics.append(topic)
+            self._flush_soon()
+
+    def resume(self, message: Outgoing, attempt: FailedAttempt) -> None:
+        """Continue after a failed attempt, with its producer id and its deadline. The sender must be new."""
+        lane = self._lanes[attempt.route.topic, attempt.partition] = _Lane(attempt.route, attempt.partition)
+        retry = lane.retry = self._cluster.retry(f"send to {lane}")
+        retry.began_s = message.owner.waiting_since_s = retry.began_s - (monotonic() - attempt.began_s)
+        retry.in_doubt = attempt.is_in_doubt
+        lane.queue.append(message)
+        self._busy.add(lane)
+        self._set_timer(retry.left_s)
+        if attempt.producer is not None:
+            self.producer = lane.producer = attempt.producer
+            lane.sequence = attempt.sequence
+            lane.seal(attempt.producer, _BATCH_SIZE_MAX, transactional=False)
+        if isinstance(attempt.outcome, ProduceResult):
+            self._answered([lane], {lane: attempt.outcome})
+        else:
+            self._attempted([lane], {lane: attempt.outcome})
 
     def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
@@ -276,7 +358,7 @@ class Sender:
         retry = self._routing[route.topic]
         while self._unrouted[route.topic]:
             try:
-                await route.refresh(retry.full_attempt_s)
+                await route.refresh(self._attempt_s)
                 return
             except LogMQError as error:
                 if not is_transient(error):
@@ -300,7 +382,7 @@ class Sender:
             key = (route.topic, partition)
             lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
             lane.queue += placed
-            if not lane.is_busy:
+            if lane not in self._busy:
                 self._schedule(lane)
         for placed, error in misplaced:  # last, so that their owners can withdraw the others
             _fail(placed, error)
@@ -308,67 +390,80 @@ class Sender:
     def _schedule(self, *lanes: _Lane) -> None:
         """Send each lane's next batch after this turn of the loop, in which more messages may arrive."""
         for lane in lanes:
-            lane.is_busy = bool(lane.queue or lane.batch)
-            if not lane.is_busy:
+            if not (lane.queue or lane.batch):
                 lane.retry = None
+                self._busy.discard(lane)
                 continue
             lane.retry = lane.retry or self._cluster.retry(f"send to {lane}")
-            if not self._ready:
-                self._loop.call_soon(self._dispatch)
+            self._busy.add(lane)
             self._ready.append(lane)
+            self._flush_soon()
 
-    def _dispatch(self) -> None:
+    def _flush_soon(self) -> None:
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        while self._new_topics:
+            for topic in _emptied(self._new_topics):
+                self._route(topic)
+        self._is_flush_due = False
         by_leader: dict[Address | None, list[_Lane]] = {}
         for lane in _emptied(self._ready):
             by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
-        for lanes in by_leader.values():
-            self._start(self._send(lanes), partial(self._schedule, *lanes))
+        for leader, lanes in by_leader.items():
+            if self.producer is not None and (link := self._cluster.links.open(leader)) is not None:
+                self._post(link, self.producer, lanes)
+            else:
+                self._start(self._connect_and_post(lanes), partial(self._schedule, *lanes))
 
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
-    async def _send(self, lanes: list[_Lane]) -> None:
-        """Make one attempt for lanes with the same leader, and schedule what is left."""
+    async def _connect_and_post(self, lanes: list[_Lane]) -> None:
+        route, partition = lanes[0].route, lanes[0].partition
         try:
-            answers = await self._request(lanes)
-            errors = {lane: self._settle(lane, answer) for lane, answer in answers.items()}
+            link = await self._cluster.links.to(route.layout.leader(route.topic, partition), self._attempt_s)
+            producer = self.producer or await self._new_producer(self._attempt_s)
         except Exception as error:
-            errors = dict.fromkeys(lanes, error)
-        pauses = {lane: self._pause_after(lane, error) for lane, error in errors.items() if error is not None}
+            self._attempted(lanes, dict.fromkeys(lanes, error))
+        else:
+            self._post(link, producer, lanes)
+
+    def _post(self, link: KafkaLink, producer: ClientProducer, lanes: list[_Lane]) -> None:
+        """Begin an attempt for lanes with the same leader."""
+        size_max, transactional = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes)), bool(self._transactional_id)
+        request, now_s = _Request(self, link, lanes), self._loop.time()
+        batches: dict[str, list[tuple[int, bytes]]] = {}
+        try:
+            for lane in lanes:
+                if lane.queue or lane.batch:
+                    batch, lane.sent_s = lane.seal(producer, size_max, transactional=transactional), now_s
+                    batches.setdefault(lane.route.topic, []).append((lane.partition, batch))
+                    request.sent[lane.route.topic, lane.partition] = lane
+            body = produce_request(batches, self._attempt_s, self._transactional_id)
+            link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, next(iter(request.sent), None), request)
+        except Exception as error:
+            self._attempted(lanes, dict.fromkeys(lanes, error))
+
+    def _answered(self, lanes: list[_Lane], results: dict[_Lane, ProduceResult]) -> None:
+        errors = {lane: error for lane, result in results.items() if (error := self._settle(lane, result)) is not None}
+        self._attempted(lanes, errors)
+
+    def _attempted(self, lanes: list[_Lane], errors: dict[_Lane, Exception]) -> None:
+        """End an attempt, and schedule what is left."""
+        for lane in lanes:
+            lane.sent_s = None
+        if not errors:
+            self._schedule(*lanes)
+            return
+        pauses = {lane: self._pause_after(lane, error) for lane, error in errors.items()}
         retrying = [lane for lane, pause_s in pauses.items() if pause_s is not None]
         self._schedule(*[lane for lane in lanes if pauses.get(lane) is None])
         if retrying:
             pause_s = min([pauses[lane] or 0 for lane in retrying])
             self._start(self._refresh(retrying, pause_s), partial(self._schedule, *retrying))
             self._expire()
-
-    async def _request(self, lanes: list[_Lane]) -> dict[_Lane, Any]:
-        """Send the lanes' batches; returns the answer for each."""
-        first = lanes[0]
-        timeout_s = _retry_of(first).full_attempt_s
-        link = await self._cluster.links.to(first.route.layout.leader(first.route.topic, first.partition), timeout_s)
-        producer = self.producer or await self._new_producer(timeout_s)
-        size_max, transactional = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes)), bool(self._transactional_id)
-        sent = {(lane.route.topic, lane.partition): lane for lane in lanes if lane.queue or lane.batch}
-        topics: dict[str, list[dict[str, object]]] = {}
-        for (topic, partition), lane in sent.items():
-            records = lane.seal(producer, size_max, transactional=transactional)
-            lane.sent_s = self._loop.time()
-            topics.setdefault(topic, []).append({"index": partition, "records": records})
-        request = {
-            "transactional_id": self._transactional_id,
-            "timeout_ms": int(timeout_s * 1000),
-            "topics": [{"name": topic, "partitions": partitions} for topic, partitions in topics.items()],
-        }
-        try:
-            answer = await link.ask(PRODUCE, request, timeout_s, (first.route.topic, first.partition))
-        except BaseException:
-            for lane in sent.values():
-                _retry_of(lane).in_doubt = True
-            raise
-        finally:
-            for lane in sent.values():
-                lane.sent_s = None
-        return {sent[topic.name, one.index]: one for topic in answer.topics for one in topic.partitions}
 
     async def _new_producer(self, timeout_s: float) -> ClientProducer:
         async with self._getting_id:
@@ -378,7 +473,7 @@ class Sender:
                 self.producer = ClientProducer(answer.producer_id, answer.epoch)
             return self.producer
 
-    def _settle(self, lane: _Lane, answer: Any) -> Exception | None:
+    def _settle(self, lane: _Lane, answer: ProduceResult) -> Exception | None:
         """Act on the broker's answer for a batch; returns an error that concerns the whole lane."""
         if not answer.code:
             _report_stored(lane, answer)
@@ -432,10 +527,9 @@ class Sender:
     async def _refresh(self, lanes: list[_Lane], pause_s: float) -> None:
         """After a pause, look for new leaders and try again."""
         await asyncio.sleep(pause_s)
-        timeout_s = _retry_of(lanes[0]).full_attempt_s
         for route in {lane.route for lane in lanes}:
             with suppress(LogMQError):  # the attempt fails in the same way
-                await route.refresh_leaders(timeout_s)
+                await route.refresh_leaders(self._attempt_s)
         for lane in lanes:
             if lane.partition >= lane.route.partition_count:  # the topic was created again with fewer
                 self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
@@ -462,16 +556,15 @@ def _removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> li
     return chosen
 
 
-def _report_stored(lane: _Lane, answer: Any) -> None:
+def _report_stored(lane: _Lane, answer: ProduceResult) -> None:
     batch, lane.retry = lane.take(), None
-    lane.sequence = (lane.sequence + len(batch)) & _SEQUENCE_MASK
+    lane.sequence = (lane.sequence + len(batch)) & SEQUENCE_MASK
     lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
-    is_plain = answer.log_start_offset < -1  # see `pack_stored` in protocols/kafka/produce_response.py
-    offset = -2 - answer.log_start_offset if is_plain else answer.base_offset
+    offset = answer.first_offset
     for owner, run in groupby(batch, _OWNER):
         messages = list(run)
-        owner.stored(messages, lane.partition, offset if is_plain or answer.base_offset >= 0 else -1)
-        offset += sum(map(_frame_size, messages)) if is_plain else len(messages)
+        owner.stored(messages, lane.partition, offset if answer.first_offset >= 0 else -1)
+        offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
 
 
 def _frame_size(message: Outgoing) -> int:

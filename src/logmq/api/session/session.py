@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from operator import call
@@ -15,8 +15,9 @@ from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.buffer import SendBuffer
+from logmq.api.sending.direct import DirectSender
 from logmq.api.sending.routing import Route
-from logmq.api.sending.sender import Sender
+from logmq.api.sending.sender import FailedAttempt, Sender
 from logmq.api.sending.transactions import TransactionRunner
 from logmq.api.tasks import Tasks, watch_for_ctrl_c
 from logmq.arguments import checked
@@ -60,13 +61,15 @@ class ClientSession:
         self._routes: dict[str, Route] = {}
         self._opening = Tasks()
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
-        new_sender = partial(Sender, self._cluster, self._routes, self._opening)
-        self._sender = new_sender()
+        self._new_sender = partial(Sender, self._cluster, self._routes, self._opening)
+        self._sender = self._new_sender()
+        self._direct = DirectSender(self._cluster)
+        self._resuming: set[Sender] = set()
         self._awaited: set[_Awaited] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
-        self.transactions = TransactionRunner(self._cluster, new_sender)
+        self.transactions = TransactionRunner(self._cluster, self._new_sender)
         self.is_ctrl_c = watch_for_ctrl_c()
 
     @cached_property
@@ -83,17 +86,37 @@ class ClientSession:
 
         return Workers(self._cluster, self._new_session, self.is_ctrl_c)
 
-    async def send(self, topic: str, message: Outgoing) -> Receipt:
+    def send_directly(self, topic: str, message: Outgoing) -> Receipt | FailedAttempt | None:
+        """Make one attempt on the caller's thread, and block. None if `send` is needed, as behind other messages."""
+        route = self._routes.get(topic)
+        if route is None or not self._sender.is_idle or self._opening or self._resuming:
+            return None
+        return self._direct.send(route, message)
+
+    async def resume(self, message: Outgoing, attempt: FailedAttempt) -> Receipt:
+        """Finish what `send_directly` has begun; returns the message's place once it is durable."""
+        sender = self._new_sender()
+        self._resuming.add(sender)
+        try:
+            return await self._outcome(message, sender, partial(sender.resume, message, attempt))
+        finally:
+            self._resuming.discard(sender)
+            await sender.close()
+
+    def send(self, topic: str, message: Outgoing) -> Coroutine[Any, Any, Receipt]:
         """Send one message; returns its place once it is durable."""
+        return self._outcome(message, self._sender, partial(self._sender.submit, topic, [message]))
+
+    async def _outcome(self, message: Outgoing, sender: Sender, submit: Callable[[], None]) -> Receipt:
         awaited = message.owner = _Awaited(loop=self._loop)
         awaited.waiting_since_s = self._loop.time()
-        self._sender.submit(topic, [message])
+        submit()
         self._awaited.add(awaited)
         try:
             return await awaited
         except asyncio.CancelledError:
             awaited.is_withdrawn = True
-            self._sender.drop_withdrawn()
+            sender.drop_withdrawn()
             raise
         finally:
             self._awaited.discard(awaited)
@@ -131,7 +154,9 @@ class ClientSession:
             if "workers" in vars(self):
                 await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()
-            await self._sender.close()
+            self._direct.links.close(lets_finish=flush)
+            for sender in [self._sender, *self._resuming]:
+                await sender.close()
             for feed in self._feeds:
                 if isinstance(feed, GroupFeed):
                     feed.abandon_transactions()

@@ -1,0 +1,213 @@
+"""The first attempt at taking or acknowledging a job, made by the caller's own thread or task.
+
+That saves the switches to the worker's tasks and back, which cost more than the rest of a request. A take here never
+waits for jobs. That is left to the worker, as are concurrent calls and whatever follows a failure or an interruption.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from threading import get_ident
+from typing import Any, TypeVar
+
+from logmq.api.jobs.worker import Hold, JobWorker, answer, error_of, may_have_arrived
+from logmq.api.kafka.direct_link import DirectLink
+from logmq.client.errors import ClientClosed
+from logmq.clock import monotonic
+from logmq.errors import LogMQError
+from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.jobs import Ack, Outcome
+
+T = TypeVar("T")
+
+_TAKES_AFTER_NOTHING = 16
+"""Takes that go straight to the worker after one has found no job, since they will probably have to wait too."""
+
+
+class DirectWorker(ABC):
+    """Makes a worker's requests while it has no other under way. `call_soon` reaches the worker's event loop."""
+
+    def __init__(self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object]) -> None:
+        self._worker = worker
+        self._links = worker.links
+        self._call_soon = call_soon
+        self._skipped_takes = 0
+        self._taker = 0
+
+    async def refill(self) -> bool:
+        """Try to put a ready job into the worker's stock; returns whether there is one."""
+        worker, self._taker = self._worker, self._caller()
+        if self._skipped_takes:
+            self._skipped_takes -= 1
+            return False
+        if worker.plan.prefetch or not (worker.may_take and self._acquire()):  # acknowledgements do the prefetching
+            return False
+        try:
+            await self._ask_and_take([], 1)
+        except LogMQError:
+            return False
+        finally:
+            self._release()
+        return bool(worker.stock)
+
+    async def acknowledge(self, hold: Hold) -> None:
+        """Send a job's outcome and note the answer, or else `submit` it. Raises: ClientClosed."""
+        # Only the caller that takes jobs may prefetch here. Otherwise it could be waiting, and not notice the stock.
+        is_possible = not hold.is_submitted and (not self._worker.plan.prefetch or self._taker == self._caller())
+        try:
+            if is_possible and self._acquire():
+                try:
+                    await self._acknowledge(hold)
+                finally:
+                    self._release()
+        except BaseException:  # an interruption does not change the outcome
+            hold.is_awaited = False
+            with suppress(ClientClosed):
+                self.submit(hold)
+            raise
+        if not hold.is_answered:
+            self.submit(hold)
+
+    async def _acknowledge(self, hold: Hold) -> None:
+        """The job is in doubt meanwhile, as closing the worker from elsewhere sends its outcome again."""
+        assert hold.ack is not None
+        worker, began_s = self._worker, monotonic()
+        hold.is_in_doubt = True
+        try:
+            if worker.plan.prefetch and worker.may_take:
+                response = await self._ask_and_take([hold.ack], worker.plan.prefetch)
+            else:
+                response = await self._ask(JobsRequest(worker.plan.group, [hold.ack], None, keeps_locks=True))
+        except LogMQError as error:
+            hold.is_in_doubt, hold.waited_s = hold.is_submitted or may_have_arrived(error), monotonic() - began_s
+            return
+        (refusal,) = response.refusals
+        if refusal is None or not hold.is_submitted:
+            hold.is_in_doubt = hold.is_submitted
+            answer(hold, error_of(hold, refusal))
+            hold.is_submitted = True
+            worker.held.discard(hold)
+        if worker.is_stopped:  # it ends with its last job
+            self._tell_worker(worker.stop_soon)
+
+    async def _ask_and_take(self, acks: list[Ack], count: int) -> JobsResponse:
+        """Send acknowledgements, and take up to `count` jobs into the stock. Raises: LogMQError."""
+        worker = self._worker
+        take = worker.take_request(worker.plan.topics, count, 0)
+        try:
+            worker.direct_take_id = take.id
+            response = await self._ask(JobsRequest(worker.plan.group, acks, take, keeps_locks=True))
+            holds = worker.hold(response.taken, self._tell_worker)
+        except BaseException as error:
+            if may_have_arrived(error):
+                worker.unanswered.append(take.id)
+            if not isinstance(error, LogMQError):  # an interruption, after which no other take may follow
+                self._tell_worker(worker.return_unanswered)
+            raise
+        finally:
+            worker.direct_take_id = 0
+        self._skipped_takes = 0 if holds else _TAKES_AFTER_NOTHING
+        if worker.is_stopped:  # which may have given these jobs back already
+            for hold in holds:
+                self._tell_worker(partial(worker.submit, hold.decide(Outcome.RETURN)))
+        else:
+            worker.stock.extend(holds)
+            if worker.is_stopped:  # by another thread, just now
+                self._tell_worker(worker.stop_soon)
+        return response
+
+    def _tell_worker(self, work: Callable[[], object]) -> None:
+        with suppress(ClientClosed):
+            self._call_soon(work)
+
+    @abstractmethod
+    def submit(self, hold: Hold) -> None:
+        """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
+
+    @abstractmethod
+    def _caller(self) -> int:
+        """A number that identifies the current thread or task."""
+
+    @abstractmethod
+    def _acquire(self) -> bool:
+        """Begin a turn, in which the caller may use `_ask`; False if the worker has to make the request."""
+
+    @abstractmethod
+    def _release(self) -> None:
+        """End the turn."""
+
+    @abstractmethod
+    def _ask(self, request: JobsRequest) -> Awaitable[JobsResponse]:
+        """Make one attempt at a request. Raises: LogMQError."""
+
+
+class DirectThreadWorker(DirectWorker):
+    """The variant for blocking callers. Its coroutines block and never suspend, so `run` runs them. Thread-safe."""
+
+    _link: DirectLink | None = None
+    _last_submitted: Hold | None = None
+    """The worker's loop may not have heard of it yet."""
+
+    @staticmethod
+    def run(work: Coroutine[Any, Any, T]) -> T:
+        """The result of one of the coroutines of this class."""
+        try:
+            work.send(None)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        raise AssertionError("a blocking coroutine was suspended")
+
+    def submit(self, hold: Hold) -> None:
+        """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
+        self._last_submitted = hold
+        self._call_soon(partial(self._worker.submit, hold))
+
+    _caller = staticmethod(get_ident)
+
+    def _acquire(self) -> bool:
+        earlier = self._last_submitted
+        if not self._worker.is_idle or (earlier is not None and not earlier.is_answered):
+            return False
+        if (link := self._links.direct.acquire(self._links.reached.get(self._worker.plan.group))) is None:
+            return False
+        self._link = link
+        return True
+
+    def _release(self) -> None:
+        self._link = None
+        self._links.direct.release()
+
+    async def _ask(self, request: JobsRequest) -> JobsResponse:
+        assert self._link is not None
+        return self._links.ask_directly(self._link, request)
+
+
+class DirectTaskWorker(DirectWorker):
+    """The variant for tasks of the worker's own event loop. Not thread-safe."""
+
+    _is_busy = False
+
+    def submit(self, hold: Hold) -> None:
+        """Let the worker send a job's outcome in the background."""
+        self._worker.submit(hold)
+
+    def _caller(self) -> int:
+        return id(asyncio.current_task())
+
+    def _acquire(self) -> bool:
+        link = self._links.reached.get(self._worker.plan.group)
+        if self._is_busy or not self._worker.is_idle or link is None or not link.is_open:
+            return False
+        self._is_busy = True
+        return True
+
+    def _release(self) -> None:
+        self._is_busy = False
+
+    def _ask(self, request: JobsRequest) -> Awaitable[JobsResponse]:
+        return self._links.ask(request, self._links.attempt_s)

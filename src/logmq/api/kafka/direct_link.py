@@ -1,0 +1,228 @@
+"""Connections on which a blocking caller writes its request and reads the response itself.
+
+Handing a call to the client's thread and being woken by it costs more than all the rest of the call. So a caller that
+has the client to itself makes the first attempt on its own thread. Everything else is left to the event loop: finding
+the broker, callers that arrive meanwhile, and whatever follows a failure.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import os
+import select
+import socket
+import ssl
+import struct
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any
+
+from logmq.api.kafka.fields import after_tags
+from logmq.api.kafka.link import (
+    CLIENT_ID,
+    RESPONSE_HEAD,
+    SASL_HANDSHAKE,
+    SIZE_SIZE,
+    KafkaLink,
+    connection_lost,
+    framed,
+    login_request,
+    release_after_fork,
+)
+from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType
+from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
+from logmq.client.address import Address
+from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.clock import monotonic
+from logmq.limits import KIB
+
+REST_S = 5.0
+"""For how long calls are left to the event loop after a failure."""
+_RECEIVE_SIZE = 64 * KIB
+_CLIENT_ID = CLIENT_ID.encode()
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class DirectLink:
+    """A second connection to the broker of `twin`, opened by the first request. For one thread at a time.
+
+    The socket is closed when the object is dropped, so that no thread closes a descriptor that another one is using.
+    """
+
+    def __init__(self, twin: KafkaLink, watchdog: Watchdog, loop: asyncio.AbstractEventLoop) -> None:
+        self.address, self._peer = twin.address, twin.peer
+        self._watchdog = watchdog
+        self._loop = loop
+        self._socket: socket.socket | None = None
+        self._poll = select.poll()
+        self._sent_count = 0
+        self._end_reason = ""
+        self.is_busy = False
+        """Whether a response is outstanding. It stays so after an interruption."""
+
+    def __del__(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+
+    def is_usable(self) -> bool:
+        """Whether a request may be sent. Between requests, a socket only becomes readable when it ends."""
+        return not (self.is_busy or self._end_reason or self._poll.poll(0))
+
+    def end(self, reason: str) -> None:
+        """End the connection, and wake the caller that waits for it. For any thread."""
+        self._end_reason = self._end_reason or reason
+        if self._socket is not None:
+            with suppress(OSError):
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # that of `SSLSocket` would switch TLS off
+
+    def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
+        """The response to a request. Raises: as `exchange`."""
+        data = self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
+        try:
+            return api.response.read(data, after_tags(data, 0))[0]
+        except (IndexError, struct.error):
+            raise self.malformed() from None
+
+    def malformed(self) -> ConnectionLost:
+        """The error for a response that cannot be parsed."""
+        return connection_lost(self.address, "the response is malformed")
+
+    def exchange(
+        self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None = None
+    ) -> bytes:
+        """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost."""
+        connection = self._socket or self._connect(min(timeout_s, SUSPICION_S))
+        self.is_busy, correlation = True, self._sent_count & 0x7FFFFFFF
+        self._sent_count += 1
+        wait = Wait(self.address, monotonic(), timeout_s, self.end, partition)
+        try:
+            self._write(connection, framed(key, version, correlation, _CLIENT_ID, body), wait)
+            response = self._read(connection, correlation, wait)
+        except OSError as error:
+            self.end(str(error))
+            raise connection_lost(self.address, self._end_reason) from None
+        self.is_busy = False
+        return response
+
+    def _connect(self, timeout_s: float) -> socket.socket:
+        address = self.address
+        try:
+            connection = self._socket = socket.socket(socket.AF_INET if len(self._peer) == 2 else socket.AF_INET6)
+            release_after_fork(self, connection.fileno())
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.settimeout(timeout_s)
+            connection.connect(self._peer)  # looking the name up could take longer than any timeout
+            if address.tls is not None:
+                connection = self._socket = address.tls.context().wrap_socket(connection, server_hostname=address.host)
+            connection.setblocking(False)
+            self._poll.register(connection, select.POLLIN)
+            if address.login is not None:
+                self.exchange(*SASL_HANDSHAKE, timeout_s)
+                if self.ask(SASL_AUTHENTICATE, login_request(address.login), timeout_s).code:
+                    raise ConnectionRefusedError("the login was refused")
+        except BaseException as error:
+            self.end("it could not be opened")
+            if isinstance(error, OSError | ConnectionLost):
+                raise CannotConnect(str(address), str(error)) from None
+            raise
+        return connection
+
+    def _write(self, connection: socket.socket, data: bytes | memoryview, wait: Wait) -> None:
+        while True:
+            try:
+                size = connection.send(data)
+            except _WOULD_BLOCK:
+                size = 0
+            if size == len(data):
+                return
+            data, writable = memoryview(data)[size:], select.poll()
+            writable.register(connection, select.POLLOUT)
+            self._wait(writable, wait)
+
+    def _read(self, connection: socket.socket, correlation: int, wait: Wait) -> bytes:
+        received, end = bytearray(), RESPONSE_HEAD.size
+        while len(received) < end:
+            self._wait(self._poll, wait)
+            try:
+                chunk = connection.recv(_RECEIVE_SIZE)  # more than a TLS record, so nothing stays hidden from `poll`
+            except _WOULD_BLOCK:
+                continue
+            if not chunk:
+                raise ConnectionResetError("the broker closed it")
+            received += chunk
+            if len(received) >= RESPONSE_HEAD.size:
+                size, answered = RESPONSE_HEAD.unpack_from(received)
+                end = SIZE_SIZE + size
+                if answered != correlation or len(received) > end:
+                    raise ConnectionAbortedError("the response does not match the request")
+        return bytes(received[RESPONSE_HEAD.size :])
+
+    def _wait(self, poll: select.poll, wait: Wait) -> None:
+        """Wait until the socket is ready. The watchdog only hears of a long wait. Raises: TimeoutError."""
+        deadline_s = wait.since_s + wait.timeout_s
+        if poll.poll(1000 * max(0, min(deadline_s - monotonic(), SUSPICION_S))):
+            return
+        try:
+            self._on_loop(partial(self._watchdog.watch, wait))
+            if not poll.poll(1000 * max(0, deadline_s - monotonic())):
+                raise TimeoutError(f"no answer within {wait.timeout_s:.3g} s")
+        finally:
+            self._on_loop(partial(self._watchdog.forget, wait))
+
+    def _on_loop(self, work: Callable[[], None]) -> None:
+        with suppress(RuntimeError):  # the client has been closed
+            self._loop.call_soon_threadsafe(work)
+
+
+class DirectLinks:
+    """A direct link to each broker, for one caller at a time. Create it on the event loop; then it is thread-safe.
+
+    Nobody waits for a turn, so a signal handler may call the client while its own thread is in the middle of a call.
+    """
+
+    def __init__(self, watchdog: Watchdog) -> None:
+        self._watchdog = watchdog
+        self._loop = asyncio.get_running_loop()
+        self._process = os.getpid()
+        self._links: dict[Address, DirectLink] = {}
+        self._turn = _thread.allocate_lock()
+        self._resting_until_s = -inf if _may_block() else inf
+        self.release = self._turn.release
+        """End the turn that `acquire` has begun."""
+
+    def acquire(self, twin: KafkaLink | None) -> DirectLink | None:
+        """The link to the broker that the event loop has reached on `twin`; None if the loop has to make the call."""
+        if twin is None or not twin.is_open or monotonic() < self._resting_until_s:
+            return None
+        if os.getpid() != self._process or asyncio._get_running_loop() is self._loop or not self._turn.acquire(False):
+            return None
+        link = self._links.get(twin.address)
+        if link is None:
+            link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
+        elif not link.is_usable():
+            self.rest()
+            self.release()
+            return None
+        return link
+
+    def rest(self) -> None:
+        """After a failure: close the links, and leave all calls to the event loop for a while."""
+        self._resting_until_s = monotonic() + REST_S
+        self.close()
+
+    def close(self, *, lets_finish: bool = False) -> None:
+        """Close the links; with `lets_finish`, one that is in use stays open until its call is over."""
+        links, self._links = self._links, {}
+        for link in list(links.values()):
+            if not (lets_finish and self._turn.locked()):
+                link.end("this program closed it")
+
+
+def _may_block() -> bool:
+    """Whether a caller may wait in `poll`. Windows has none, and under gevent it would stop all greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return hasattr(select, "poll") and not (monkey is not None and monkey.is_anything_patched())

@@ -1,0 +1,106 @@
+"""Produce requests and responses in version 12, packed by hand since every `send` waits for them.
+
+    request     transactional id | acks i16 | timeout i32 | topics: name | partitions: index i32 | batch
+    response    topics: name | partitions: index i32 | code i16 | base offset i64 | append time i64
+                    | log start offset i64 | record errors | reason; then the throttle time
+
+Headers, topics and partitions end with tagged fields. fields.py has the types.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+
+from msgspec import Struct
+
+from logmq.api.kafka.fields import INT32, STRING, after_tags, array, read_unsigned, structure, unsigned
+
+PRODUCE_KEY, PRODUCE_VERSION = 0, 12
+
+_ALL_REPLICAS = -1
+_LIMITS = struct.Struct(">hi")
+_INDEX = struct.Struct(">i")
+_RESULT = struct.Struct(">ihq8xq")
+_OFFSETS = struct.Struct(">q8xq")
+_AFTER_LAST_BATCH = b"\x00\x00\x00"
+_NO_ERRORS = b"\x01\x00\x00"
+"""No record errors, no reason, and no tagged fields."""
+_ERRORS = structure(record_errors=array(structure(index=INT32, reason=STRING)), reason=STRING)
+_string = lru_cache(maxsize=1024)(STRING.write)
+
+
+class ProduceResult(Struct, gc=False):
+    """The broker's answer for the batch of one partition."""
+
+    topic: str
+    partition: int
+    code: int
+    reason: str
+    first_offset: int
+    """-1 if the broker does not tell it."""
+    is_plain: bool
+    """Whether the topic is plain, so that offsets count bytes."""
+
+
+def produce_request(
+    batches: Mapping[str, Sequence[tuple[int, bytes]]], timeout_s: float, transactional_id: str | None = None
+) -> bytes:
+    """The request for some topics, each with the index and the batch of some partitions."""
+    limits = _LIMITS.pack(_ALL_REPLICAS, int(timeout_s * 1000))
+    parts = [b"\x00", _string(transactional_id), limits, unsigned(len(batches) + 1)]
+    for topic, partitions in batches.items():
+        parts += _string(topic), unsigned(len(partitions) + 1)
+        for index, batch in partitions:
+            parts += _INDEX.pack(index), unsigned(len(batch) + 1), batch, b"\x00"
+        parts.append(b"\x00")
+    parts.append(b"\x00")
+    return b"".join(parts)
+
+
+class PreparedProduce:
+    """Requests for one partition, and their responses, with everything that never changes encoded in advance."""
+
+    __slots__ = ("_head", "_stored")
+
+    def __init__(self, topic: str, partition: int, timeout_s: float) -> None:
+        self._head = produce_request({topic: [(partition, b"")]}, timeout_s)[: -len(b"\x01" + _AFTER_LAST_BATCH)]
+        self._stored = b"\x00\x02%b\x02%b\x00\x00" % (_string(topic), _INDEX.pack(partition))
+        """How a response begins if it has one topic and one partition, whose code is 0."""
+
+    def request(self, batch: bytes) -> bytes:
+        """The request for a batch."""
+        return b"".join((self._head, unsigned(len(batch) + 1), batch, _AFTER_LAST_BATCH))
+
+    def stored_offset(self, response: bytes) -> int | None:
+        """The `first_offset` of the result; None unless the batch was stored. Raises: struct.error."""
+        if not response.startswith(self._stored):
+            return None
+        return _first_offset(*_OFFSETS.unpack_from(response, len(self._stored)))
+
+
+def _first_offset(base_offset: int, log_start_offset: int) -> int:
+    """For a plain topic, `pack_stored` in protocols/kafka/produce_response.py hides it in the log start offset."""
+    return -2 - log_start_offset if log_start_offset < -1 else base_offset
+
+
+def produce_results(data: bytes) -> list[ProduceResult]:
+    """The results in a response. Raises: IndexError or struct.error, if it is malformed."""
+    results = []
+    topic_count, position = read_unsigned(data, after_tags(data, 0))
+    for _ in range(topic_count - 1):
+        topic, position = STRING.read(data, position)
+        count, position = read_unsigned(data, position)
+        for _ in range(count - 1):
+            index, code, offset, log_start_offset = _RESULT.unpack_from(data, position)
+            position += _RESULT.size
+            if data.startswith(_NO_ERRORS, position):
+                reason, position = "", position + len(_NO_ERRORS)
+            else:
+                errors, position = _ERRORS.read(data, position)
+                reason = errors.reason
+            first_offset = _first_offset(offset, log_start_offset)
+            results.append(ProduceResult(topic, index, code, reason, first_offset, log_start_offset < -1))
+        position = after_tags(data, position)
+    return results

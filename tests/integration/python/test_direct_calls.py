@@ -1,0 +1,350 @@
+"""Calls whose first attempt is made by the caller's own thread or task keep the guarantees of all others."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.certificates import Authority
+from tests.integration.python.logs import until
+from tests.integration.python.test_hosts import add_root, output_of
+from tests.integration.python.test_jobs import counts, filled
+
+import logmq
+from logmq.api.kafka.direct_link import DirectLink
+from logmq.api.session.runner import SessionThread
+from logmq.testing import Broker
+
+DELAY_S = 0.4
+"""How long the broker holds back an answer, so that a test can act in the middle of a call."""
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def log(broker: Broker) -> Iterator[logmq.Client]:
+    with logmq.Client(broker.address) as log:
+        yield log
+        broker.delay(0)
+    broker.cut_connections()  # or stopping would wait for the answers that are held back
+
+
+@pytest.fixture
+def handovers(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """What the test's own thread has handed to the threads of clients."""
+    handed, call_soon = [], SessionThread.call_soon
+
+    def noted(runner: SessionThread, work: Callable[[], object]) -> None:
+        if threading.current_thread() is threading.main_thread():
+            handed.append(work)
+        call_soon(runner, work)
+
+    monkeypatch.setattr(SessionThread, "call_soon", noted)
+    return handed
+
+
+def warmed_up(log: logmq.Log, name: str) -> logmq.Topic[bytes]:
+    """A topic with two messages, after which a send is made directly."""
+    topic = log.topic(name)
+    topic.send(b"0")
+    topic.send(b"1")
+    return topic
+
+
+def values(log: logmq.Log, name: str) -> list[bytes]:
+    return [message.value for message in log.topic(name).read()]
+
+
+def has_stored(broker: Broker, name: str, count: int) -> Callable[[], bool]:
+    return lambda: broker.describe_topic(name).partitions[0].end_offset == count
+
+
+def is_running(broker: Broker, name: str) -> Callable[[], bool]:
+    return lambda: broker.queue(name, name).info().running == 1
+
+
+@contextmanager
+def signalled(once: Callable[[], bool], handler: Callable[[], object]) -> Iterator[None]:
+    """Run `handler` as a signal handler within this block, as soon as a condition holds."""
+
+    def send() -> None:
+        until(once)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: handler())
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(send)
+            yield
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+def ctrl_c() -> None:
+    raise KeyboardInterrupt
+
+
+# -- the common path ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("format", ["batch", "plain"])
+def test_a_lone_sender_does_not_use_the_thread_of_the_client(
+    broker: Broker, log: logmq.Client, name: str, handovers: list[object], format: str
+) -> None:
+    """Also for a message that is larger than the socket's buffer."""
+    broker.append(name, b"plain") if format == "plain" else broker.topic(name).send(b"batch")
+    topic, sent = warmed_up(log, name), [b"small", b"x" * 900_000, b""]
+    handovers.clear()
+    receipts = [topic.send(value) for value in sent]
+    assert handovers == []
+    assert [((one.partition, one.offset), one.value) for one in topic.read()][3:] == [*zip(receipts, sent, strict=True)]
+    assert log.describe_topic(name).format == format
+
+
+@pytest.mark.parametrize("prefetch", [0, 1, 3])
+def test_a_busy_worker_does_not_use_the_thread_of_the_client(
+    log: logmq.Client, name: str, handovers: list[object], prefetch: int
+) -> None:
+    sent = [b"first", b"x" * 900_000, *[b"%d" % number for number in range(6)]]
+    topic, queue = filled(log, name, *sent)
+    jobs, seen = topic.jobs(name, prefetch=prefetch), []
+    for _ in sent:
+        with next(jobs) as job:
+            seen.append(job.value)
+            if job.value == b"first":
+                handovers.clear()
+    assert (handovers, seen) == ([], sent)
+    assert counts(queue) == (0, 0, 0, 0)
+
+
+def test_direct_calls_use_tls_and_the_login(tmp_path: Path, handovers: list[object]) -> None:
+    authority, data = Authority(tmp_path), tmp_path / "data"
+    pair, large = authority.sign("broker"), b"x" * 900_000
+    add_root(data)
+    settings = {"authentication": "required", "tls": "require", "tls_cert": pair.certificate, "tls_key": pair.key}
+    with logmq.Broker(data, **settings) as broker:
+        address = f"logmqs://localhost:{broker.port}?ca={authority.file}"
+        with logmq.Client(address, user="root", password="correct horse") as log:
+            topic = log.topic("t")
+            topic.send(b"first")
+            jobs = topic.jobs("workers")
+            job = next(jobs)
+            handovers.clear()
+            job.done()
+            topic.send(large)
+            with next(jobs) as job:
+                pass
+            assert (job.value, handovers) == (large, [])
+
+
+def test_both_ways_of_sending_choose_the_same_partitions(log: logmq.Client, name: str) -> None:
+    """Keys stay where `send_many` puts them. Other messages take turns, also after a failure has ended direct sends."""
+    log.create_topic(name, 2)
+    topic, keys = log.topic(name), [b"%d" % number for number in range(8)]
+    topic.send_many(keys, key=lambda value: value)
+    partitions = {message.value: message.partition for message in topic.read()}
+    assert {key: topic.send(b"", key=key).partition for key in keys} == partitions
+    assert Counter(topic.send(b"").partition for _ in range(4)) == {0: 2, 1: 2}
+    with pytest.raises(logmq.MessageTooLarge):
+        topic.send(b"x" * 5_000_000)
+    assert Counter(topic.send(b"").partition for _ in range(4)) == {0: 2, 1: 2}
+    with pytest.raises(logmq.UnknownPartition):
+        topic.send(b"", partition=2)
+
+
+def test_threads_that_share_a_client_store_each_message_once_and_in_order(log: logmq.Client, name: str) -> None:
+    def send(thread: int) -> list[tuple[int, bytes]]:
+        return [(topic.send(value).offset, value) for value in [b"%d/%d" % (thread, one) for one in range(100)]]
+
+    topic = warmed_up(log, name)
+    with ThreadPoolExecutor(3) as pool:
+        sent = list(pool.map(send, range(3)))
+    assert all(own == sorted(own) for own in sent)
+    assert sorted(one for own in sent for one in own) == list(enumerate(values(log, name)))[2:]
+
+
+# -- failures ----------------------------------------------------------------------------------------------------------
+
+
+def test_a_send_whose_answer_is_lost_is_repeated_and_stored_once(broker: Broker, log: logmq.Client, name: str) -> None:
+    def cut() -> None:
+        broker.delay(0)
+        broker.cut_connections()
+
+    topic = warmed_up(log, name)
+    broker.delay(600)
+    with signalled(has_stored(broker, name, 3), cut):
+        assert topic.send(b"2") == (0, 2)
+    assert topic.send(b"3") == (0, 3)
+    assert values(log, name) == [b"0", b"1", b"2", b"3"]
+
+
+def test_a_refused_send_is_repeated(broker: Broker, log: logmq.Client, name: str) -> None:
+    topic = warmed_up(log, name)
+    broker.refuse_next(2)
+    assert topic.send(b"2") == (0, 2)
+    assert values(log, name) == [b"0", b"1", b"2"]
+
+
+def test_a_send_after_the_broker_has_stopped_is_not_in_doubt() -> None:
+    with Broker() as broker, logmq.Client(broker.address, connect_timeout=0) as log:
+        topic = warmed_up(log, "t")
+        broker.close()
+        with pytest.raises(logmq.CannotConnect):
+            topic.send(b"2")
+
+
+@pytest.mark.parametrize("call", ["send", "done"])
+def test_the_first_attempt_counts_towards_the_deadline(broker: Broker, name: str, call: str) -> None:
+    """The error is about that attempt. A second one, with a deadline of its own, would find the broker working."""
+    with logmq.Client(broker.address, timeout=0.6) as log:
+        topic = warmed_up(log, name)
+        job = next(topic.jobs(name))
+        broker.delay(1.0)
+        with pytest.raises(logmq.OutcomeUnknown, match=r"within 0\.6 s"):
+            topic.send(b"2") if call == "send" else job.done()
+        broker.delay(0)
+
+
+def test_a_refusal_in_the_text_protocol_is_retried(broker: Broker, name: str) -> None:
+    """A broker with too many connections sends it before it knows the client's protocol."""
+
+    def refuse() -> None:
+        with listener.accept()[0] as connection:
+            connection.recv(4096)
+            connection.sendall(b"ERR TOO_MANY_CONNECTIONS connection limit reached\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(30)
+        pool.submit(refuse)
+        with logmq.Client(f"127.0.0.1:{listener.getsockname()[1]},{broker.address}") as log:
+            assert log.topic(name).send(b"0") == (0, 0)
+
+
+# -- the program around a call -----------------------------------------------------------------------------------------
+
+
+def test_the_message_after_ctrl_c_is_not_taken_for_a_repetition(
+    broker: Broker, log: logmq.Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logmq.api.kafka.direct_link.REST_S", 0)
+    topic = warmed_up(log, name)
+    broker.delay(600)
+    with signalled(has_stored(broker, name, 3), ctrl_c), pytest.raises(KeyboardInterrupt):
+        topic.send(b"2")
+    broker.delay(0)
+    assert [topic.send(value).offset for value in (b"3", b"4", b"5")] == [3, 4, 5]
+    assert values(log, name) == [b"0", b"1", b"2", b"3", b"4", b"5"]
+
+
+def test_a_signal_handler_can_send_and_close_in_the_middle_of_a_send(
+    broker: Broker, log: logmq.Client, name: str
+) -> None:
+    def handler() -> None:
+        broker.delay(0)
+        topic.send(b"3")
+        log.close()
+
+    topic = warmed_up(log, name)
+    broker.delay(DELAY_S)
+    with signalled(has_stored(broker, name, 3), handler):
+        assert topic.send(b"2") == (0, 2)
+    assert values(broker, name) == [b"0", b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("end", ["Ctrl-C", "closing the loop", "closing the client"])
+def test_a_take_that_is_ended_midway_costs_no_attempt(
+    broker: Broker, log: logmq.Client, name: str, end: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As by a signal handler that runs while the answer is on its way."""
+
+    def read_later(*arguments: Any) -> bytes:
+        monkeypatch.undo()
+        until(is_running(broker, name))
+        {"Ctrl-C": ctrl_c, "closing the loop": jobs.close, "closing the client": log.close}[end]()
+        return DirectLink._read(*arguments)
+
+    _, queue = filled(broker, name, b"a", b"b", lock_time=3600)
+    jobs = log.topic(name).jobs(name)
+    next(jobs).done()
+    monkeypatch.setattr(DirectLink, "_read", read_later)
+    with pytest.raises(KeyboardInterrupt if end == "Ctrl-C" else StopIteration):
+        next(jobs)
+    jobs.close()
+    assert [(one.message.value, one.attempts) for one in queue.list_jobs("ready")] == [(b"b", 0)]
+
+
+def test_an_acknowledgement_outlasts_ctrl_c(broker: Broker, log: logmq.Client, name: str, caplog: Any) -> None:
+    topic, queue = filled(broker, name, b"a")
+    job = next(log.topic(topic.name).jobs(name))
+    broker.delay(DELAY_S)
+    with signalled(lambda: not queue.info().running, ctrl_c), pytest.raises(KeyboardInterrupt):
+        job.done()
+        time.sleep(60)
+    log.close()
+    assert counts(queue) == (0, 0, 0, 0)
+    assert "cannot acknowledge" not in caplog.text
+
+
+async def test_a_cancelled_take_gives_its_job_back(broker: Broker, name: str) -> None:
+    _, queue = filled(broker, name, b"a", b"b", lock_time=3600)
+    async with logmq.AsyncClient(broker.address) as log:
+        jobs = log.topic(name).jobs(name)
+        await (await anext(jobs)).done()
+        taking = asyncio.ensure_future(anext(jobs))
+        await asyncio.sleep(0)
+        until(is_running(broker, name))  # which keeps the event loop from reading the answer
+        taking.cancel()
+        await asyncio.to_thread(until, lambda: counts(queue) == (1, 0, 0, 0))
+        async with await anext(jobs) as job:
+            assert job.attempt == 1
+
+
+def test_a_forked_child_does_not_use_the_connections_of_its_parent(broker: Broker, name: str) -> None:
+    text = f"""
+        import os, sys, logmq
+        topic = logmq.Client().topic("{name}", type=int)
+        topic.send(0), topic.send(1)
+        jobs = topic.jobs("{name}")
+        next(jobs).done()
+        job = next(jobs)
+        if not os.fork():
+            topic.send(2), topic.send(3)
+            try:
+                job.done()
+            except logmq.ClientClosed:
+                sys.exit()
+            sys.exit(1)
+        assert os.wait()[1] == 0
+        job.done()
+        topic.send(4)
+        print(*[message.value for message in topic.read()])
+    """
+    assert output_of(text, broker) == "0 1 2 3 4\n"
+
+
+def test_a_greenlet_that_sends_lets_the_others_run(broker: Broker, name: str) -> None:
+    text = f"""
+        from gevent import monkey; monkey.patch_all()
+        import gevent, logmq
+        topic = logmq.Client().topic("{name}")
+        topic.send(b""), topic.send(b"")
+        other = gevent.spawn(print, "other")
+        topic.send(b"")
+        print("sent")
+    """
+    assert output_of(text, broker) == "other\nsent\n"

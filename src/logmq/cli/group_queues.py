@@ -18,7 +18,7 @@ from logmq.client.listings import listed_jobs, needing_http
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobAnswer, JobsToCancel, JobsToRetry, QueueAnswer
 from logmq.wire.http.records import RecordAnswer, bytes_of
-from logmq.wire.jobs import JobState
+from logmq.wire.job_state import JobState
 
 STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40

@@ -17,7 +17,7 @@ from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import LIST_GROUPS, GroupLine, GroupsQuery
 from logmq.wire.http.queues import LIST_JOBS, LIST_QUEUES, JobsQuery, QueueLine, QueuesQuery
 from logmq.wire.http.topics import LIST_TOPICS, TopicLine, TopicsQuery
-from logmq.wire.jobs import JobState
+from logmq.wire.job_state import JobState
 
 T = TypeVar("T")
 

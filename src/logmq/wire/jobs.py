@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from enum import IntEnum, StrEnum
+from enum import IntEnum
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -26,6 +26,7 @@ from logmq.limits import (
 )
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
+from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
 _JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
 
@@ -199,17 +200,6 @@ class Ack(Struct, frozen=True, array_like=True):
 
 
 # -- tools -------------------------------------------------------------------------------------------------------------
-
-
-class JobState(StrEnum):
-    """The states of an unfinished job."""
-
-    READY = "ready"
-    """It waits for a worker, or for an earlier job with the same key."""
-    DELAYED = "delayed"
-    """It waits for its due time or its next attempt."""
-    RUNNING = "running"
-    DEAD = "dead"
 
 
 NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)

@@ -113,7 +113,7 @@ def test_serve_loads_nothing_for_terminals() -> None:
 def test_requests_load_only_the_client(name: str) -> None:
     """A command that sends requests loads neither the broker's settings and storage nor Rich."""
     loaded = modules_loaded_by(f"from logmq.cli.app import load_command\nload_command({name!r})")
-    assert not loaded & {"rich", "sqlite3", "logmq.config", "logmq.storage", "logmq.server"}
+    assert not loaded & {"rich", "sqlite3", "logmq.config", "logmq.records.batches", "logmq.storage", "logmq.server"}
 
 
 def test_garbage_is_collected_again_when_all_is_loaded() -> None:

@@ -9,5 +9,5 @@
 
 Larger parts of the API have packages of their own: live/ (streams of new records), durable/ (the Durable Streams
 protocol) with forwarding/, rest_proxy/ (the calls of the Kafka REST Proxy), metrics/, and description/ (OpenAPI and the
-page at /docs).
+page at /docs). The calls and their types are defined in `wire/http/`, which clients share.
 """

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
-from logmq.wire.jobs import JobState
+from logmq.wire.job_state import JobState
 
 
 class QueuesQuery(Query, frozen=True):

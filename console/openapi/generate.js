@@ -4,5 +4,8 @@ import { writeFileSync } from "node:fs";
 import { json } from "node:stream/consumers";
 import openapiTS, { astToString } from "openapi-typescript";
 
+const HEADER = "/** Generated from the OpenAPI document by `make console`. Do not edit. See src/logmq/wire/http. */\n\n";
+
 const types = await openapiTS(await json(process.stdin), { defaultNonNullable: false });
-writeFileSync(process.argv[2], "/** Generated from the OpenAPI document by `make console`. Do not edit. */\n\n" + astToString(types));
+// Without comments, the file does not become stale when only a docstring changes.
+writeFileSync(process.argv[2], HEADER + astToString(types, { formatOptions: { removeComments: true } }));

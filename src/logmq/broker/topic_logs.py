@@ -8,7 +8,7 @@ from logmq.broker.cluster import ClusterAccess
 from logmq.broker.topics import Topics
 from logmq.errors import InternalTopic, KeyMissing, NotLeader
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
-from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.model import INTERNAL_TOPICS, Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.records import decode
 from logmq.storage.engine import Inspectable, LogStore, RecordStore
@@ -67,7 +67,7 @@ class TopicLogs:
         Raises: InvalidTopicName, UnknownTopic, UnknownPartition, InternalTopic, KeyMissing.
         """
         topic = self.topics.check_partition(partition)
-        if topic.internal:
+        if topic.name in INTERNAL_TOPICS:
             raise InternalTopic(topic.name)
         if not keyed and topic.settings.is_compacted:
             raise KeyMissing(topic.name)

@@ -90,7 +90,7 @@ class Topics:
 
     def check_partition(self, partition: TopicPartition) -> TopicMetadata:
         """The topic of a partition that exists. Raises: InvalidTopicName, UnknownTopic, UnknownPartition."""
-        topic = self.get(partition.topic)
+        topic = self._by_name.get(partition.topic) or self.get(partition.topic)
         if not 0 <= partition.index < len(topic.log_ids):
             raise UnknownPartition(topic.name, partition.index, len(topic.log_ids))
         return topic

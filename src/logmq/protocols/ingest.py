@@ -334,6 +334,7 @@ def encode_batches(origin: Origin, partition: TopicPartition, data: Octets, guar
     if access.limited:
         access.require(_WRITE, _TOPIC, partition.topic)
     topic = broker.check_producible(partition, keyed=True)
-    broker.check_leader(partition)
+    if not broker.alone:
+        broker.check_leader(partition)
     has_queues = topic.name in broker.queue_registry.topics()
     return batches.append_of(topic, partition, data, origin.clock.now_ms(), guard=guard, has_queues=has_queues)

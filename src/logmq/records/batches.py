@@ -118,7 +118,7 @@ class BatchHeader(NamedTuple):
 
 def header_at(data: Octets, position: int) -> BatchHeader:
     """The header at `position`, where `data` must have HEADER_SIZE bytes."""
-    return BatchHeader._make(_HEADER.unpack_from(data, position))
+    return tuple.__new__(BatchHeader, _HEADER.unpack_from(data, position))  # as `_make`, without its Python code
 
 
 def headers(data: Octets) -> Iterator[tuple[int, BatchHeader]]:
@@ -169,14 +169,14 @@ def check(data: Octets) -> list[tuple[int, BatchHeader]]:
         if not _matches(data, position, header):
             raise CorruptBatch("a batch does not match its checksum")
         found.append((position, header))
-        position += header.size
+        position += LENGTH_SIZE + header.length
     if not found:
         raise InvalidBatch("the request holds no records")
     return found
 
 
 def _check_header(header: BatchHeader, available: int) -> None:
-    size, record_count, attributes = header.size, header.record_count, header.attributes
+    size, record_count, attributes = LENGTH_SIZE + header.length, header.record_count, header.attributes
     if size < HEADER_SIZE or size > available:
         raise CorruptBatch(f"a batch declares a length of {header.length} bytes, but {available - LENGTH_SIZE} arrived")
     if header.magic != MAGIC:

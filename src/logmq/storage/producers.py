@@ -72,7 +72,7 @@ class ProducerState(Struct):
         return max(_NONE, self.batches[-1].last_sequence) if self.batches else _NONE
 
 
-class Before(NamedTuple):
+class Before(Struct, frozen=True):
     """What was known before a batch."""
 
     producer_id: int
@@ -177,7 +177,7 @@ class Producers:
         if batch.epoch > producer.epoch:
             return None if batch.base_sequence == 0 else self._check_gap(batch, producer, 0)
         for known in producer.batches:
-            if (known.base_sequence, known.last_sequence) == (batch.base_sequence, _last_sequence(batch)):
+            if known.base_sequence == batch.base_sequence and known.last_sequence == _last_sequence(batch):
                 return known.appended
         if not producer.batches or producer.batches[-1].last_sequence == _ANY:
             return self._check_first(batch)
@@ -231,7 +231,7 @@ class Producers:
 
     def restore(self, before: Before) -> None:
         """Put back what `before` returned, as the batches added since were not stored after all."""
-        producer_id, producer, self.transactions = before
+        producer_id, producer, self.transactions = before.producer_id, before.producer, before.transactions
         if producer is None:
             self._by_id.pop(producer_id, None)
         else:

@@ -15,6 +15,8 @@ class Waiters:
 
     def __init__(self) -> None:
         self._by_partition: dict[TopicPartition, dict[asyncio.Future[None], int]] = {}
+        self.partitions = self._by_partition.keys()
+        """Those that somebody waits for, as a live view."""
         self._uncommitted: set[asyncio.Future[None]] = set()
         """Those that count records of undecided transactions."""
 

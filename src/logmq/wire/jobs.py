@@ -28,6 +28,7 @@ from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
+_WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
 _JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
 
 
@@ -101,29 +102,45 @@ class TakeRequest(Struct, frozen=True, array_like=True):
 def check_worker(name: str) -> None:
     """Check the name of a worker. Raises: InvalidJobRequest."""
     if not 0 < len(name) <= WORKER_NAME_SIZE_MAX or not name.isprintable():
-        raise InvalidJobRequest(f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters")
+        raise InvalidJobRequest(_WORKER_NAME_RULE)
 
 
 def check_range(what: str, value: int, minimum: int, maximum: int) -> None:
     """Check a number in a request. Raises: InvalidJobRequest."""
     if not minimum <= value <= maximum:
-        raise InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
+        raise _out_of_range(what, value, minimum, maximum)
+
+
+def _out_of_range(what: str, value: int, minimum: int, maximum: int) -> InvalidJobRequest:
+    return InvalidJobRequest(f"{what} must be from {minimum} to {maximum}, not {value}")
 
 
 def check_take(request: TakeRequest) -> TakeRequest:
     """Return a request that is within the limits. Raises: InvalidJobRequest."""
-    check_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
-    check_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
-    check_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
+    # Without calls of `check_range`, since this runs for every job.
+    if not 1 <= request.count_max <= JOBS_TAKEN_MAX:
+        raise _out_of_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
+    if not 0 <= request.wait_ms <= JOB_LOCK_MAX_MS:
+        raise _out_of_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
+    if not 1 <= request.size_max <= JOBS_TAKEN_SIZE:
+        raise _out_of_range("the size limit in bytes", request.size_max, 1, JOBS_TAKEN_SIZE)
     if request.lock_ms is not None:
         check_range("the lock time in milliseconds", request.lock_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
-    check_range("the number of unanswered requests", len(request.unanswered), 0, UNANSWERED_TAKES_MAX)
-    check_range("the number of topics", len(request.topics), 0, QUEUE_COUNT_MAX)
-    for worker in (request.worker, *request.workers):
-        check_worker(worker)
+    if request.unanswered:
+        check_range("the number of unanswered requests", len(request.unanswered), 0, UNANSWERED_TAKES_MAX)
+    if len(request.topics) > QUEUE_COUNT_MAX:
+        raise _out_of_range("the number of topics", len(request.topics), 0, QUEUE_COUNT_MAX)
+    check_worker(request.worker)
+    if request.workers and not _are_workers(request.workers):
+        raise InvalidJobRequest(_WORKER_NAME_RULE)
     if not request.topics:
         raise InvalidJobRequest("the request names no topic to take jobs from")
     return request
+
+
+def _are_workers(names: list[str]) -> bool:
+    """As `check_worker`, for many names at once."""
+    return all(names) and max(map(len, names)) <= WORKER_NAME_SIZE_MAX and "".join(names).isprintable()
 
 
 class Taken(Struct, frozen=True, array_like=True):

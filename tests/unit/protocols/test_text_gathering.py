@@ -70,7 +70,7 @@ async def test_the_next_turn_is_another_append() -> None:
 async def test_names_of_the_same_partition() -> None:
     """`t` and `t/0` name the same log, whatever the letter case of the command."""
     office = await open_office(3)
-    office.say(b"PRODUCE t a\n", b"produce t/0 b\r\n", b"Produce t \n")
+    office.say(b"PRODUCE t a\n", b"Produce t b\r\n", b"produce t/0 \n")
     assert sorted(await office.hear()) == [b"OK 0\n", b"OK 10\n", b"OK 5\n"]
     assert await stored(office.broker, T0) == b"\0\0\0\1a\0\0\0\1b\0\0\0\0"
 

@@ -68,10 +68,10 @@ def append_of(
         append = _as_frames(topic, partition, bytes(data), found)
         return EncodedBatches(append, NO_APPEND_TIME, len(append.starts))
     data, found = with_due_times(data, found, now_ms, has_queues=has_queues)
-    starts = [position for position, _ in found]
-    offsets, offset = [], 0
+    starts, offsets, offset = [], [], 0
     latest_ms, append_time_ms, dated = -1, NO_APPEND_TIME, True
-    for _, header in found:
+    for position, header in found:
+        starts.append(position)
         offsets.append(offset)
         offset += header.record_count
         batch_ms = header.max_timestamp_ms
@@ -95,7 +95,7 @@ def append_of(
 def _check_batches(topic: TopicMetadata, found: _Found, *, transactional: bool) -> None:
     limit = topic.settings.message_size_max_bytes
     for _, header in found:
-        if header.size > limit + batches.HEADER_SIZE:
+        if batches.LENGTH_SIZE + header.length > limit + batches.HEADER_SIZE:
             raise MessageTooLarge(header.size, limit)
         if header.attributes & batches.TRANSACTIONAL:
             if topic.format is Format.PLAIN:

@@ -460,7 +460,7 @@ class QueueCoordinator:
         """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
         handout, needs_commit = Handout(request), not self._logs.alone
         try:
-            for served in sorted(queues, key=_SERVED_TURN):
+            for served in sorted(queues, key=_SERVED_TURN) if len(queues) > 1 else queues:
                 if handout.is_full:
                     break
                 count = len(handout.taken)

@@ -40,11 +40,15 @@ class Isolation:
         if index not in self._unswept and any(header.attributes & TRANSACTIONAL for _, header in window.headers):
             self._unswept[index] = window.chunk.first_offset
 
+    def is_in_doubt(self, index: int, selection: Selection) -> bool:
+        """Whether some of these messages may have been read uncommitted, although the group must not get such."""
+        if not selection.found or selection.found[0] >= self._doubtful_ends.get(index, 0):
+            return False
+        return not self._queue.settings.reads_uncommitted
+
     async def check(self, lock: Lock, selection: Selection) -> None:
-        """Take those jobs from a new lock that its worker must not get. Raises: Unavailable."""
-        index, offsets, end = lock.partition, selection.found, self._doubtful_ends.get(lock.partition, 0)
-        if self._queue.settings.reads_uncommitted or not offsets or offsets[0] >= end:
-            return
+        """Take those jobs from a new lock that its worker must not get, if `is_in_doubt`. Raises: Unavailable."""
+        index, offsets, end = lock.partition, selection.found, self._doubtful_ends[lock.partition]
         bounds = self._backlog.bounds(index)
         stable = NEVER if bounds is None else bounds.last_stable_offset
         for batch in selection.transactional:

@@ -127,6 +127,8 @@ class Queue:
         """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
+        self._topics = context.logs.topics
+        self._checked_topic: TopicMetadata | None = None
         self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
         self._due_ms = 0
         self._expiry_s = float("inf")
@@ -162,9 +164,11 @@ class Queue:
         """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
         if self.closed is not None:
             raise self.closed.with_traceback(None)
-        topic = self.context.logs.topics.get(self.state.topic)
-        if topic.id != self.state.topic_id:
-            raise UnknownTopic(topic.name)
+        topic = self._topics.get(self.state.topic)
+        if topic is not self._checked_topic:
+            if topic.id != self.state.topic_id:
+                raise UnknownTopic(topic.name)
+            self._checked_topic = topic
         return topic
 
     def report_problem(self, kind: str, message: str) -> None:
@@ -332,7 +336,9 @@ class Queue:
         if not offsets:
             return None
         self._token += 1
-        started = dict(zip(offsets, [tried + 1 for tried in attempts], strict=True))
+        started = dict.fromkeys(offsets, 1)
+        if any(attempts):
+            started = {offset: tried + 1 for offset, tried in zip(offsets, attempts, strict=True)}
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, started)
         lock.request_id, lock.user = request.id, request.user

@@ -220,7 +220,9 @@ class Queues:
         Cancel the call if the client goes away: it then holds no jobs.
         Raises: InvalidJobRequest, UnknownPartition, and as `open`.
         """
-        await self.prepare_take(group, request)
+        topics = check_take(request).topics
+        if not (self.coordinators.is_open and self._registry.of_group(group).keys() >= topics.keys()):
+            await self._prepare(group, topics)
         take = self._take if self.coordinators.router is None else self._take_in_cluster
         while request.wait_ms > _WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
@@ -276,7 +278,8 @@ class Queues:
         """
         checked = _checked(acks)
         try:
-            await self._check_exists(group)
+            if not (self.coordinators.is_open and self._registry.of_group(group)):
+                await self._check_exists(group)
         except UnknownGroup as error:
             if not acks or not all(map(_has_receipt, acks)):
                 raise
@@ -287,7 +290,7 @@ class Queues:
             if self._logs.alone or not all(map(_has_receipt, acks)):
                 raise
             return await self._acknowledge_again(group, worker, checked)
-        return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
+        return _refusals(acks, failures) if any(failures) else [None] * len(acks)
 
     async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:
         """Repeat acknowledgements whose outcome is unknown, as after a change of coordinators.
@@ -297,18 +300,17 @@ class Queues:
         router, clock = self.coordinators.router, self._context.clock
         assert router is not None
         singles = [(number, replace(ack, offsets=[one])) for number, ack in enumerate(acks) for one in {*ack.offsets}]
-        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
+        repeated, deadline_s = [ack for _, ack in singles], clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
             try:
-                failures = await self._acknowledge(group, worker, [ack for _, ack in singles])
+                failures = await self._acknowledge(group, worker, repeated)
                 break
             except Unavailable:
                 if clock.monotonic() >= deadline_s:
                     raise
             await router.leaders_changed()
         errors: list[LogMQError | None] = [None] * len(acks)
-        for (number, ack), failure in zip(singles, failures, strict=True):
-            error = None if failure is None else _refusal(ack, error_of(failure))
+        for (number, ack), error in zip(singles, _refusals(repeated, failures), strict=True):
             if error is not None and not (type(error) is JobFinished and ack.outcome is Outcome.DONE):
                 errors[number] = error
         return errors
@@ -520,18 +522,29 @@ class Queues:
 
 def _checked(acks: Sequence[Ack]) -> list[Ack]:
     """The acknowledgements, with long reasons shortened. Raises: InvalidJobRequest."""
-    check_range("the number of acknowledged jobs", sum([len(ack.offsets) for ack in acks]), 0, JOBS_ACKNOWLEDGED_MAX)
+    count, has_reasons = 0, False
     for ack in acks:
+        count += len(ack.offsets)
+        has_reasons = has_reasons or bool(ack.reason)
         if ack.duration_ms is not None and ack.outcome is Outcome.EXTEND:
             check_range("the lock time in milliseconds", ack.duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
         elif ack.duration_ms is not None:
             check_range("the delay in milliseconds", ack.duration_ms, 0, JOB_DELAY_MAX_MS)
+    check_range("the number of acknowledged jobs", count, 0, JOBS_ACKNOWLEDGED_MAX)
+    return _with_short_reasons(acks) if has_reasons else list(acks)
+
+
+def _with_short_reasons(acks: Sequence[Ack]) -> list[Ack]:
     reasons = {text: shortened(text, len(acks)) for text in {ack.reason for ack in acks} if text}
     return [replace(ack, reason=reasons[ack.reason]) if ack.reason else ack for ack in acks]
 
 
 def _has_receipt(ack: Ack) -> bool:
     return ack.token >= TOKEN_MIN and bool(ack.offsets)
+
+
+def _refusals(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:
+    return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
 
 
 def _refusal(ack: Ack, error: LogMQError) -> LogMQError:

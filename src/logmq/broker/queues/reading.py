@@ -10,8 +10,8 @@ import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import NamedTuple
+from itertools import accumulate
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -29,7 +29,6 @@ from logmq.records.compression import CannotDecompress
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values
 from logmq.storage.conversion import NO_TIME
 from logmq.storage.engine import Chunk
-from logmq.turns import Turns
 from logmq.wire.jobs import records_of
 
 _LARGE_COUNT = 200
@@ -41,27 +40,29 @@ _RECORD_OVERHEAD_SIZE = 15
 _READS_PER_TURN = 20
 _IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
+_first_offset = attrgetter("chunk.first_offset")
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
 
 
-class _Payloads(NamedTuple):
+class _Payloads(Struct, frozen=True):
     """Messages of a plain topic. Making a batch of them is left until a worker needs one."""
 
     offsets: list[int]
     values: list[bytes]
-    time_ms: int
+    window: Window
 
     def batch(self) -> bytes:
         first = self.offsets[0]
+        time_ms = self.window.commit_time_ms(first)
         return batch_of(
             body=encode_values(self.values, [offset - first for offset in self.offsets]),
             base_offset=first,
             last_offset_delta=self.offsets[-1] - first,
             record_count=len(self.offsets),
-            base_timestamp_ms=self.time_ms,
-            max_timestamp_ms=self.time_ms,
-            attributes=0 if self.time_ms == NO_TIME else LOG_APPEND_TIME,
+            base_timestamp_ms=time_ms,
+            max_timestamp_ms=time_ms,
+            attributes=0 if time_ms == NO_TIME else LOG_APPEND_TIME,
         )
 
 
@@ -109,8 +110,12 @@ class Selection(Struct):
 
     def payloads(self) -> list[bytes] | None:
         """The values of the messages, if they all come from frames."""
-        plain = [piece for piece in self.pieces if isinstance(piece, _Payloads)]
-        return [value for piece in plain for value in piece.values] if len(plain) == len(self.pieces) else None
+        values: list[bytes] = []
+        for piece in self.pieces:
+            if not isinstance(piece, _Payloads):
+                return None
+            values += piece.values
+        return values
 
 
 class Positions:
@@ -126,10 +131,9 @@ class Positions:
         return self._by_header.get(header)
 
     def keep(self, split: Split) -> None:
-        """Keep those of a split, unless they are quick to find again."""
-        if len(split.positions) >= _LARGE_COUNT:
-            self._count += len(split.positions) - len(self._by_header.pop(split.header, ()))
-            self._by_header[split.header] = split.positions
+        """Keep those of a split."""
+        self._count += len(split.positions) - len(self._by_header.pop(split.header, ()))
+        self._by_header[split.header] = split.positions
         while self._count > QUEUE_POSITIONS_COUNT:
             self._count -= len(self._by_header.pop(next(iter(self._by_header))))
 
@@ -137,7 +141,7 @@ class Positions:
 class Window:
     """A chunk, and the offsets at which its frames or batches start."""
 
-    __slots__ = ("_positions", "_split", "chunk", "headers", "is_plain", "offsets", "size")
+    __slots__ = ("_payloads", "_positions", "_split", "chunk", "headers", "is_plain", "offsets", "size")
 
     def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
         self._positions = positions
@@ -149,6 +153,8 @@ class Window:
             self.offsets = [chunk.first_offset + start for start in frames.walk(chunk.data)[0]]
         else:
             self.offsets = [header.base_offset for _, header in self.headers]
+        self._payloads: dict[int, bytes] | None = None
+        """Those of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
         """Only the last one, since a batch can expand a thousandfold."""
 
@@ -187,28 +193,26 @@ class Window:
                 position += await self._select_records(number, offsets[position:stop], into)
 
     def _select_frames(self, offsets: list[int], into: Selection) -> None:
-        data, first, starts = self.chunk.data, self.chunk.first_offset, self.offsets
-        found, payloads, number = list[int](), [], -1
-        size, size_max = into.size + HEADER_SIZE, into.size_max
-        for offset in offsets:
-            number += 1  # mostly it is the next frame
-            if number >= len(starts) or starts[number] != offset:
-                number = bisect_left(starts, offset)
-                if starts[number : number + 1] != [offset]:
-                    into.missing.append(offset)
-                    continue
-            end = starts[number + 1] - first if number + 1 < len(starts) else len(data)
-            payload = data[offset - first + frames.HEADER_SIZE : end]
-            grown = size + len(payload) + _RECORD_OVERHEAD_SIZE
-            if grown > size_max and (found or not into.fits(grown - into.size)):
-                into.is_full = True
-                break
-            found.append(offset)
-            payloads.append(payload)
-            size = grown
+        """Works on whole lists, since it runs for every job."""
+        if self._payloads is None:
+            starts = [offset - self.chunk.first_offset for offset in self.offsets]
+            payloads = frames.cut(self.chunk.data, starts, len(self.chunk.data))
+            self._payloads = dict(zip(self.offsets, payloads, strict=True))
+            self.size = 2 * len(self.chunk.data)
+        found = list(filter(self._payloads.__contains__, offsets))
+        payloads = list(map(self._payloads.__getitem__, found))
+        size = HEADER_SIZE + sum(map(len, payloads)) + len(found) * _RECORD_OVERHEAD_SIZE
+        if found and into.size + size > into.size_max:
+            sizes = list(accumulate([len(one) + _RECORD_OVERHEAD_SIZE for one in payloads], initial=HEADER_SIZE))
+            count = max(bisect_right(sizes, into.size_max - into.size) - 1, int(into.fits(sizes[1])))
+            if count < len(found):
+                into.is_full, offsets = True, offsets[: bisect_left(offsets, found[count])]
+            found, payloads, size = found[:count], payloads[:count], sizes[count]
+        if len(found) < len(offsets):
+            into.missing += sorted({*offsets}.difference(found))
         if found:
-            into.size = size
-            into.pieces.append(_Payloads(found, payloads, self.commit_time_ms(found[0])))
+            into.size += size
+            into.pieces.append(_Payloads(found, payloads, self))
             into.found += found
 
     async def _select_records(self, number: int, offsets: list[int], into: Selection) -> int:
@@ -242,18 +246,22 @@ class Window:
 
     async def _split_batch(self, header: BatchHeader, batch: bytes) -> Split:
         """Raises: MalformedRecord, CannotDecompress."""
-        positions, split = self._positions.get(header), None
-
-        def split_up_to(size_max: int) -> Split:
-            return Split(header, body_of(header, batch, size_max), positions)
-
-        if header.record_count <= _INLINE_COUNT_MAX:
-            with suppress(CannotDecompress):
-                split = split_up_to(_INLINE_SIZE_MAX)
-        self._split = split = split or await asyncio.to_thread(split_up_to, DECOMPRESSED_SIZE_MAX)
-        self._positions.keep(split)
+        is_large = header.record_count >= _LARGE_COUNT
+        positions = self._positions.get(header) if is_large else None
+        try:
+            is_inline = header.record_count <= _INLINE_COUNT_MAX
+            split = _split(header, batch, _INLINE_SIZE_MAX, positions) if is_inline else None
+        except CannotDecompress:
+            split = None
+        self._split = split = split or await asyncio.to_thread(_split, header, batch, DECOMPRESSED_SIZE_MAX, positions)
+        if is_large:
+            self._positions.keep(split)
         self.size = len(self.chunk.data) + len(split.body)
         return split
+
+
+def _split(header: BatchHeader, batch: bytes, size_max: int, positions: array[int] | None) -> Split:
+    return Split(header, body_of(header, batch, size_max), positions)
 
 
 _Source = tuple[int, int]
@@ -261,7 +269,7 @@ _Source = tuple[int, int]
 
 
 class JobReader:
-    """Reads for all queues of a broker. Belongs to the event loop's thread."""
+    """Reads for all queues of a broker. Not thread-safe."""
 
     def __init__(self, logs: TopicLogs) -> None:
         self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
@@ -290,16 +298,17 @@ class JobReader:
     ) -> Selection:
         """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
         selection, position, source = Selection(size_max, needs_one), 0, (topic.id, index)
-        partition, turns = TopicPartition(topic.name, index), Turns(_READS_PER_TURN)
+        partition, read_count = TopicPartition(topic.name, index), 0
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
         while position < len(offsets) and not selection.is_full:
             offset = offsets[position]
             window = self._find(source, offset) if offset >= start else None
-            end = max(start, offset + 1)
+            end = start
             if window is None and offset >= start:
-                await turns.next()
+                if not (read_count := read_count + 1) % _READS_PER_TURN:
+                    await asyncio.sleep(0)
                 window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
             if window is None:
                 selection.missing += offsets[position : bisect_left(offsets, end, position)]
@@ -354,7 +363,3 @@ class JobReader:
 def damaged_range(error: Damaged, offset: int) -> Range:
     """The range that a read from this offset could not get past."""
     return Range(min(offset, error.first_offset), max(offset + 1, error.next_offset))
-
-
-def _first_offset(window: Window) -> int:
-    return window.chunk.first_offset

@@ -115,7 +115,8 @@ def _runs(header: BatchHeader, first: int) -> Iterator[Run]:
 
 def _messages(split: Split, first: int) -> Iterator[Message]:
     for start in range(bisect_left(split.offsets, first), len(split.offsets), _STEP_COUNT):
-        batch, _, malformed = split.part(list(split.offsets[start : start + _STEP_COUNT]))
+        part = split.part(list(split.offsets[start : start + _STEP_COUNT]))
+        batch, malformed = part.batch, part.malformed
         messages = list(map(_message, decode(batch, len(batch)))) if batch else []
         messages += [Message(offset, -1, None, error=reason_for(error)) for offset, error in malformed.items()]
         yield from sorted(messages) if malformed else messages

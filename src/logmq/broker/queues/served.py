@@ -85,8 +85,8 @@ class ServedQueue:
                     await self.intake.fill(partitions, handout.count_left)
                 except READ_FAILURES as error:
                     handout.failure = error
-            if not queue.ready_count(partitions):
-                return
+                if not queue.ready_count(partitions):
+                    return
             await self._take_in_turn(topic, partitions, handout)
             # Otherwise none of the ready jobs could run after all, but unread messages may have some that can.
             if len(handout.taken) > count or queue.ready_count(partitions):
@@ -148,7 +148,9 @@ class ServedQueue:
         )
         queue.counters.taken += len(attempts)
         handout.size_left -= handout.size_left if selection.is_full else selection.size
-        handout.count_left -= handout.count_left if queue.is_suspect(attempts[0] - 1) else len(attempts)
+        handout.count_left -= (
+            handout.count_left if attempts[0] > 1 and queue.is_suspect(attempts[0] - 1) else len(attempts)
+        )
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
@@ -160,8 +162,11 @@ class ServedQueue:
             self._reject_malformed(lock, selection.malformed)
         if len(selection.missing) > len(selection.malformed):
             selection = await self._replace_missing(lock, selection)
-        await self.intake.isolation.check(lock, selection)
+        if self.intake.isolation.is_in_doubt(lock.partition, selection):
+            await self.intake.isolation.check(lock, selection)
         queue.topic()  # it may have been replaced while it was read
+        if selection.found == list(lock.attempts):
+            return selection
         if not lock.attempts.keys() >= set(selection.found):
             selection = Selection(0)
         if len(selection.found) < len(lock.attempts):

@@ -10,7 +10,8 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, RECORD_SIZE_MIN, BatchHeader
 from logmq.records.compression import decompress
@@ -21,7 +22,7 @@ _OUT_OF_ORDER = "the offsets of its records are out of order"
 _TIME_END = 1 << 63
 
 
-class Part(NamedTuple):
+class Part(Struct, frozen=True):
     """What a batch has at some offsets."""
 
     batch: bytes
@@ -116,11 +117,11 @@ class Split:
 
     def _malformed(self, numbers: Sequence[int]) -> dict[int, str]:
         """What is wrong with each of these records that cannot be decoded, by offset."""
-        doubtful = numbers
-        if abs(self.header.base_timestamp_ms) < _TIME_END // 2:
-            with suppress(IndexError):
-                doubtful = self._unusual(numbers)
-        return {self.offsets[number]: fault for number in doubtful if (fault := self._fault(number))}
+        try:
+            doubtful = self._unusual(numbers) if abs(self.header.base_timestamp_ms) < _TIME_END // 2 else numbers
+        except IndexError:
+            doubtful = numbers
+        return {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))} if doubtful else {}
 
     def _unusual(self, numbers: Sequence[int]) -> list[int]:
         """Leave out the records that are plainly sound: without headers, and with no number of more than two bytes.
@@ -180,9 +181,10 @@ class Split:
 
 def _positions(body: bytes, count: int) -> array[int]:
     """As `record_positions`. If a record reaches beyond the body, only those of the records before it."""
-    with suppress(MalformedRecord):
+    try:
         return array("I", record_positions(body, count))
-    positions = array("I", [0])
+    except MalformedRecord:
+        positions = array("I", [0])
     with suppress(MalformedRecord, IndexError):
         while len(positions) <= count:
             size, start = varint_at(body, positions[-1])

@@ -334,7 +334,7 @@ class PartitionState:
 
     def take_out(self, offsets: list[int]) -> None:
         """Remove jobs from whichever collection has them."""
-        if self.running:
+        if not self.running.keys().isdisjoint(offsets):
             running, others = self.running, []
             for offset in offsets:
                 if (lock := running.pop(offset, None)) is None:
@@ -400,7 +400,8 @@ class QueueState:
     def apply(self, change: Change) -> None:
         """Make a change."""
         match change:
-            case Locked(lock=lock):
+            case Locked():
+                lock = change.lock
                 jobs = self.partitions[lock.partition]
                 jobs.take_out(list(lock.attempts))
                 jobs.running.update(dict.fromkeys(lock.attempts, lock))

@@ -127,7 +127,8 @@ class StateLog:
         self._weight += len(data) + _ROW_WEIGHT
         if not self._needs_snapshot and row.queue not in self._unsaved:
             self._pending.append(data)
-        self._write_soon()
+        if self._timer is None:
+            self._write_soon()
 
     def rewrite(self) -> None:
         """Store a snapshot soon, because the state has been changed in a way for which there is no row."""
@@ -224,7 +225,8 @@ class StateLog:
 
     async def _append(self, rows: list[bytes]) -> int:
         """Store rows, and return the offset of the first."""
-        await wait_for_capacity(self._store)
+        if self._store.backpressure() is not None:
+            await wait_for_capacity(self._store)
         data, starts = frames.encode(rows)
         appending = self._store.append([Append(self._partition, data, starts, starts, len(data))], at_once=True)
         return all_stored(await appending)[0].first_offset

@@ -71,7 +71,8 @@ class Coordinators(Generic[C]):
         self._attempts: dict[int, asyncio.Future[Exception | None]] = {}
         """How the current attempt to load each of these partitions ends."""
         self._follows_leaders = False
-        self._is_open = False
+        self.is_open = False
+        """Whether `open` has nothing left to do."""
 
     async def start(self) -> None:
         """As `open`, but without creating the topic: it may never be needed. Raises: DiskFull, Unavailable."""
@@ -86,7 +87,7 @@ class Coordinators(Generic[C]):
         It may be called again, also concurrently: a coordinator in use is never replaced.
         Raises: DiskFull, Unavailable.
         """
-        if self._is_open:
+        if self.is_open:
             return
         await self.create_topic()
         self._follow_leaders()
@@ -95,7 +96,7 @@ class Coordinators(Generic[C]):
             if not self._loads_in_background:
                 with suppress(NotLeader):  # another broker leads it
                     await self.wait_for(index)
-        self._is_open = True
+        self.is_open = True
 
     async def create_topic(self) -> None:
         """Create the topic if it is missing, and make sure that retention never deletes its rows.
@@ -131,7 +132,7 @@ class Coordinators(Generic[C]):
 
     def of(self, key: str | int) -> C:
         """The coordinator of a key, or of the partition with an index. Raises: NotCoordinator, CoordinatorLoading."""
-        index = self.partition_of(key).index
+        index = key if isinstance(key, int) else index_of(key, self.partition_count)
         coordinator = self._loaded.get(index)
         if coordinator is None:
             raise (CoordinatorLoading if index in self._loading else NotCoordinator)(

@@ -76,13 +76,14 @@ def routed(
         rpc = _Rpc(name, method)
 
         @wraps(method)
-        async def call(self: F, first: Any, /, *arguments: Any, **named: Any) -> T:
+        def call(self: F, /, *arguments: Any, **named: Any) -> Coroutine[Any, Any, T]:
+            router = self.coordinators.router
+            return method(self, *arguments, **named) if router is None else route(self, router, *arguments, **named)
+
+        async def route(self: F, router: Router, first: Any, /, *arguments: Any, **named: Any) -> T:
             def here() -> Awaitable[T]:
                 return method(self, first, *arguments, **named)
 
-            router = self.coordinators.router
-            if router is None:
-                return await here()
             request = rpc.procedure.request(first, *arguments, **named)
             partition = self.coordinators.partition_of(key(first))
             return await router.at_leader(partition, here, lambda node: router.send(node, rpc, request), once=once)
@@ -138,7 +139,7 @@ class Peering(msgspec.Struct, frozen=True):
 
 
 class Router:
-    """Calls methods on other brokers, and answers their calls. Belongs to the event loop's thread."""
+    """Calls methods on other brokers, and answers their calls. Not thread-safe."""
 
     def __init__(self, membership: Membership, routes: Routes, peering: Peering) -> None:
         self.membership = membership

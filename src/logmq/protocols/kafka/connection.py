@@ -158,21 +158,20 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         if self._frames.is_large:
             self._receive(self._frames.received, nbytes)
         else:
-            self.data_received(bytes(_SCRATCH[:nbytes]))
+            self.data_received(_SCRATCH[:nbytes].tobytes())
 
     def data_received(self, data: bytes) -> None:
         """Process what the client sent; called from outside for what came before its protocol was detected."""
-        if not self._repeats(data):
+        if self._context.repeats.append is None or not self._repeats(data):
             self._receive(self._frames.feed, data)
 
     def _repeats(self, chunk: bytes) -> bool:
         """Answer a request that repeats the client's last one (repeats.py), if nothing is in its way."""
-        repeats = self._context.repeats
-        if repeats.append is None or self._closing or self._requests:
+        if self._closing or self._requests or self._reservation.size:
             return False
-        if not self._frames.is_empty or self._reservation.size or self._is_blocked(PRODUCE):
+        if not self._frames.is_empty or self._is_blocked(PRODUCE):
             return False
-        answered = repeats.answer(chunk)
+        answered = self._context.repeats.answer(chunk)
         if answered is None:
             return False
         self._heard_at = self._now()
@@ -238,8 +237,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._block_on(asyncio.ensure_future(asyncio.sleep(0)))
         if self._requests and self._task is not None:  # in the next turn, when the handler has started and can answer
             self._loop.call_soon(self._cancel_blocking, _ENDED_BY_NEXT_REQUEST)
-        self._update_reading()
-        self._close_if_done()
+        if self._closing:
+            self._close_if_done()
+        elif self._requests or self._is_stuck or not self._may_receive():  # read only while no request is waiting
+            self.pause_reading()
+        elif self._is_paused:
+            self.resume_reading()
 
     def _is_blocked(self, key: int) -> bool:
         """Whether a request for this API has to wait."""
@@ -251,7 +254,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             if self._in_flight:
                 return True
             return key in _FETCHES and self._is_over_quota(self._context.session.rates.fetch)
-        if self._in_flight_size >= self._queue_size_max or self._is_over_quota(self._context.session.rates.produce):
+        bucket = self._context.session.rates.produce
+        if self._in_flight_size >= self._queue_size_max or (bucket is not None and self._is_over_quota(bucket)):
             return True
         self._backpressure = self._context.broker.records.backpressure()
         if self._backpressure is not None:
@@ -283,7 +287,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._write_answers()
         if not task.cancelled():
             task.exception()  # mark it as retrieved: nobody else does once the connection is gone
-        self._process_requests()
+        if self._requests or self._is_paused or self._closing or self._frames.pending_size or self._reservation.size:
+            self._process_requests()
 
     def _begin(self, frame: Frame, response: Answer) -> None:
         if isinstance(response, CoroutineType):
@@ -325,7 +330,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 self._in_flight.popleft()
                 self._in_flight_size -= len(frame.data)
                 self._write(frame, pending.began, response)
-                if frame.key == PRODUCE:
+                if frame.key == PRODUCE and type(frame.data) is bytearray:
                     self._buffers.give(frame.data)
 
     def _result(self, frame: Frame, response: Later) -> Response | None:
@@ -346,15 +351,14 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return None
 
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
-        requests_of(frame.key, self._context).answered(self._now() - began)
-        if response is None or not self._is_open():
-            return
-        if isinstance(response, list):
-            self.transport.writelines(response)
-        else:
-            self.transport.write(response)
-        if frame.key in _LOGINS:
-            self._check_login()
+        if response is not None and self._is_open():
+            if isinstance(response, list):
+                self.transport.writelines(response)
+            else:
+                self.transport.write(response)
+            if frame.key in _LOGINS:
+                self._check_login()
+        requests_of(frame.key, self._context).answered(self._now() - began)  # last, so that the client does not wait
 
     def _check_login(self) -> None:
         """After each answer of a login: close the connection if the login failed, lift its limits if it succeeded."""
@@ -364,16 +368,6 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._frames.size_max = self._request_size_max
 
     # -- flow --------------------------------------------------------------------------------------------------------
-
-    def _update_reading(self) -> None:
-        """Read from the transport only while no request is waiting."""
-        if self._closing:
-            return
-        blocked = bool(self._requests) or self._is_stuck or not self._may_receive()
-        if blocked:
-            self.pause_reading()
-        elif self._is_paused:
-            self.resume_reading()
 
     def _may_receive(self) -> bool:
         """Whether memory is available for the next request. If not, `_process_requests` is called once it is."""

@@ -94,7 +94,17 @@ class Frames:
     A Produce request may have up to `size_max` bytes, any other up to PLAIN_REQUEST_SIZE_MAX.
     """
 
-    __slots__ = ("_buffer", "_buffers", "_chunks", "_have", "expects_large", "failure", "pending_size", "size_max")
+    __slots__ = (
+        "_buffer",
+        "_buffers",
+        "_chunks",
+        "_have",
+        "expects_large",
+        "failure",
+        "is_large",
+        "pending_size",
+        "size_max",
+    )
 
     def __init__(self, size_max: int, buffers: BufferPool | None = None) -> None:
         self.size_max = size_max
@@ -105,6 +115,8 @@ class Frames:
         """The buffer for a large request that has begun; its first `_have` bytes are filled."""
         self.pending_size = 0
         """The size in bytes of the incomplete request, with its size field; 0 if there is none or it is unknown."""
+        self.is_large = False
+        """Whether a large request has begun, which is received into `rest`."""
         self.expects_large = False
         """Whether the last request was large, so that probably the next one is."""
         self.failure: BadFrame | None = None
@@ -148,11 +160,6 @@ class Frames:
             self.expects_large = False
             position = stop
 
-    @property
-    def is_large(self) -> bool:
-        """Whether a large request has begun, which is received into `rest`."""
-        return self.pending_size > KAFKA_SMALL_REQUEST_SIZE
-
     def rest(self) -> memoryview:
         """The buffer for the missing bytes of a large request, whose memory is allocated as a whole. Then call
         `received`."""
@@ -189,7 +196,7 @@ class Frames:
         return chunk[missing:]
 
     def _keep(self, chunk: bytes, pending_size: int) -> None:
-        self.pending_size = pending_size
+        self.pending_size, self.is_large = pending_size, pending_size > KAFKA_SMALL_REQUEST_SIZE
         self._have += len(chunk)
         last = self._chunks[-1] if self._chunks else None
         if len(chunk) >= _SMALL_CHUNK_SIZE:
@@ -200,7 +207,7 @@ class Frames:
             self._chunks.append(bytearray(chunk))
 
     def _drop(self) -> None:
-        self._chunks, self._buffer, self._have, self.pending_size = [], None, 0, 0
+        self._chunks, self._buffer, self._have, self.pending_size, self.is_large = [], None, 0, 0, False
 
     def _size_at(self, data: bytes, position: int) -> int:
         """The size in bytes of the request at `position`; 0 if too few bytes are there to tell. Raises: BadFrame."""
@@ -209,7 +216,8 @@ class Frames:
                 _check_size(_SIZE.unpack_from(data, position)[0], self.size_max)
             return 0
         size, key = _PREFIX.unpack_from(data, position)
-        _check_size(size, self.size_max if key == PRODUCE else min(self.size_max, PLAIN_REQUEST_SIZE_MAX))
+        is_plain = key != PRODUCE and self.size_max > PLAIN_REQUEST_SIZE_MAX
+        _check_size(size, PLAIN_REQUEST_SIZE_MAX if is_plain else self.size_max)
         return _SIZE.size + int(size)
 
 
@@ -221,7 +229,7 @@ def _check_size(size: int, limit: int) -> None:
 def parse(data: bytes | bytearray) -> Frame:
     """Parse the header of a whole request, whose data begin with its size. Raises: BadFrame."""
     key, version, correlation_id, length = _HEADER.unpack_from(data, _SIZE.size)
-    position = _HEADER_SIZE + max(0, length)
+    position = _HEADER_SIZE + (length if length > 0 else 0)
     if position > len(data):
         raise BadFrame("a client id reaches beyond its request")
     client_id = data[_HEADER_SIZE:position].decode("utf-8", "replace")

@@ -14,9 +14,11 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
+
+from msgspec import Struct
 
 from logmq.errors import InvalidJobRequest, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
@@ -24,38 +26,39 @@ from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.wire.jobs import Ack, Outcome, Taken
 
+_YOUNG_S = JOB_LOCK_MIN_MS / 2000
+"""The time after which the shortest lock is due."""
 _PROBE_INTERVAL_MAX_S = 30
 _TCP_INFO = struct.Struct("=BxBB52xI")
 """Of Linux's `tcp_info`: the state, unanswered retransmissions and probes, and the milliseconds since the last ACK."""
 _ESTABLISHED = 1
 
 
-class _LockId(NamedTuple):
+class _LockId(Struct, frozen=True):
     group: str
     topic: str
     partition: int
     token: int
 
 
-class _Kept:
+class _Kept(Struct):
     """The unfinished jobs of one lock."""
-
-    __slots__ = ("context", "lock_ms", "offsets", "timer")
 
     context: KafkaContext
     lock_ms: int
-    timer: asyncio.TimerHandle
-
-    def __init__(self) -> None:
-        self.offsets: set[int] = set()
+    offsets: set[int]
+    timer: asyncio.TimerHandle | None = None
 
 
 class KeptLocks:
-    """The locks that the connections of one broker keep. Belongs to the event loop's thread."""
+    """The locks that the connections of one broker keep. Not thread-safe."""
 
     def __init__(self) -> None:
         self._locks: dict[_LockId, _Kept] = {}
         self._job_count = 0
+        self._young: dict[_LockId, float] = {}
+        """The locks that have no timer yet, with the loop's time at which it is due. Most end before they get one."""
+        self._is_arming = False
         self._probed: dict[KafkaContext, int] = {}
         """The connections that may keep locks, each with the shortest lock time that it has had."""
         self._renewing: set[asyncio.Task[None]] = set()
@@ -65,7 +68,7 @@ class KeptLocks:
         for one in taken:
             self._keep(_LockId(group, one.topic, one.partition, one.token), one.offsets, one.lock_ms, context)
 
-    def acknowledged(self, group: str, acks: Sequence[Ack], context: KafkaContext) -> None:
+    def acknowledged(self, group: str, acks: Iterable[Ack], context: KafkaContext) -> None:
         """Note acknowledgements that were accepted. A renewal moves its lock to this connection."""
         for ack in acks:
             id = _LockId(group, ack.topic, ack.partition, ack.token)
@@ -78,10 +81,9 @@ class KeptLocks:
         if not self._watch(context, lock_ms):
             return
         if (kept := self._locks.get(id)) is not None:
-            kept.timer.cancel()
-            kept.context.kept_locks.discard(id)
+            self._detach(id, kept)
         elif self._job_count < JOBS_KEPT_MAX:
-            kept = self._locks[id] = _Kept()
+            kept = self._locks[id] = _Kept(context, lock_ms, set())
         else:
             return
         self._job_count -= len(kept.offsets)
@@ -89,7 +91,26 @@ class KeptLocks:
         self._job_count += len(kept.offsets)
         kept.context, kept.lock_ms = context, lock_ms
         context.kept_locks.add(id)
-        kept.timer = asyncio.get_running_loop().call_later(lock_ms / 2000, self._on_timer, id)
+        loop = asyncio.get_running_loop()
+        self._young[id] = loop.time() + lock_ms / 2000
+        if not self._is_arming:
+            self._is_arming = True
+            loop.call_later(_YOUNG_S, self._arm)
+
+    def _arm(self) -> None:
+        """Give the young locks their timers. One that is overdue is renewed now, before its queue lets it expire."""
+        loop, young, self._young, self._is_arming = asyncio.get_running_loop(), self._young, {}, False
+        for id, due in young.items():
+            if due <= loop.time():
+                self._on_timer(id)
+            else:
+                self._locks[id].timer = loop.call_later(due - loop.time(), self._on_timer, id)
+
+    def _detach(self, id: _LockId, kept: _Kept) -> None:
+        """Take a lock from its connection, and stop its timer."""
+        kept.context.kept_locks.discard(id)
+        if self._young.pop(id, None) is None and kept.timer is not None:
+            kept.timer.cancel()
 
     def _watch(self, context: KafkaContext, lock_ms: int) -> bool:
         """Make sure that the broker notices in time if this connection's peer goes away. False if it cannot."""
@@ -111,8 +132,7 @@ class KeptLocks:
             kept.offsets.difference_update(offsets)
             self._job_count += len(kept.offsets)
             if not kept.offsets:
-                kept.timer.cancel()
-                kept.context.kept_locks.discard(id)
+                self._detach(id, kept)
                 del self._locks[id]
 
     def _on_timer(self, id: _LockId) -> None:

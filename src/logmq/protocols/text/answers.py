@@ -176,9 +176,12 @@ def messages(offsets: Sequence[int], payloads: Sequence[bytes]) -> bytes:
     return b"MESSAGE %d %d %b\n" * len(payloads) % tuple(values)
 
 
-def job_line(partition: int, offset: int, token: int, attempt: int, payload: bytes) -> bytes:
-    """`JOB <receipt> <attempt> <length> <payload>`."""
-    return b"JOB %d-%d-%x %d %d %b\n" % (partition, offset, token, attempt, len(payload), payload)
+def job_lines(
+    partition: int, token: int, offsets: Sequence[int], attempts: Sequence[int], payloads: Sequence[bytes]
+) -> list[bytes]:
+    """A `JOB <receipt> <attempt> <length> <payload>` line for each job of a lock."""
+    line = b"JOB %d-%%d-%x %%d %%d %%b\n" % (partition, token)
+    return list(map(line.__mod__, zip(offsets, attempts, map(len, payloads), payloads, strict=True)))
 
 
 def end(number: int) -> bytes:

@@ -73,6 +73,7 @@ from logmq.security.security import Security
 from logmq.security.session import Session
 
 if TYPE_CHECKING:
+    from logmq.protocols.text.job_gathering import JobGatherer
     from logmq.protocols.text.working import Worker
 
 _log = logger(__name__)
@@ -109,14 +110,16 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     __slots__ = (
         "_begun_count", "_broker", "_clock", "_config", "_cursor", "_ending", "_failed_logins", "_following",
-        "_gatherer", "_held", "_in_flight", "_origin", "_output", "_parser", "_prepared", "_reading_loop", "_security",
-        "_session", "_taking", "_task", "_worker",
+        "_gatherer", "_held", "_in_flight", "_jobs", "_origin", "_output", "_parser", "_prepared", "_reading_loop",
+        "_security", "_session", "_taking", "_task", "_worker",
     )  # fmt: skip
 
     _session: Session
     _origin: ClientOrigin
     _reading_loop: ReadingLoop
     """These three are set by `connection_made`."""
+    _jobs: JobGatherer
+    """Set together with `_worker`."""
 
     def __init__(
         self,
@@ -170,23 +173,25 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._heard_at = self._now()
         if self._ending is not _IN_USE:
             return
-        session = self._session
+        session, in_flight = self._session, self._in_flight
         # Inlined, because a client that awaits each answer runs this for every message.
-        is_idle = not (
-            self._in_flight.gathered
-            or self._in_flight.requests
+        if not (
+            in_flight.gathered
+            or in_flight.requests
             or self._task
             or self._held
             or self._output.full
             or self._parser.is_busy
-        )
-        if is_idle and session.rates.produce is None and self._gatherer.take(data, self, session.access):
-            self._in_flight.gathered = True
-            return
-        if is_idle and (worker := self._worker) is not None and session.rates.fetch is session.rates.produce is None:
-            self._task = self._gatherer.for_jobs().take(data, self, worker.name, session.access)
-            if self._task is not None:
-                self._taking = worker
+            or session.rates.produce is not None
+        ):
+            worker = self._worker
+            if worker is not None and session.rates.fetch is None:
+                self._task = self._jobs.take(data, self, worker.name, session.access)
+                if self._task is not None:
+                    self._taking = worker
+                    return
+            if self._gatherer.take(data, self, session.access):
+                in_flight.gathered = True
                 return
         self._parser.feed(data)
         if self._following is not None:
@@ -493,6 +498,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         from logmq.protocols.text.working import Worker  # noqa: PLC0415 - a broker without queues does not load it
 
         name = client_name(self.transport.get_extra_info("peername"), self._session.address)
+        self._jobs = self._gatherer.for_jobs()
         self._worker = Worker(self._context(), name, self._output, self._refuse)
         return self._worker
 

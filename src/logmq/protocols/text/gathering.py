@@ -13,8 +13,11 @@ normal path, which know the whole grammar and all errors.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
+
+from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.values import append_of, offsets_of
@@ -24,9 +27,9 @@ from logmq.limits import COMMAND_LINE_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import acks, code_of, error_line
-from logmq.protocols.text.runs import PREFIX_SIZE_MAX, PRODUCE_SIZE, RETURN, target
+from logmq.protocols.text.runs import PREFIX_SIZE_MAX, target
 from logmq.security.access import Access, Operation, ResourceType
-from logmq.storage.engine import Append, Appending, AppendResult
+from logmq.storage.engine import Appending
 
 if TYPE_CHECKING:
     from logmq.protocols.text.job_gathering import JobGatherer
@@ -52,7 +55,7 @@ class GatheredSender(Protocol):
 
 
 class Gatherer:
-    """Gathers the messages of all connections. Belongs to the event loop's thread."""
+    """Gathers the messages of all connections. Not thread-safe."""
 
     __slots__ = ("_broker", "_clock", "_count_before", "_gathered", "_jobs", "_loop", "_turns")
 
@@ -61,7 +64,7 @@ class Gatherer:
         self._clock = clock
         self._loop = loop
         self._gathered: dict[bytes, _Gathered] = {}
-        """By the part of the line before the payload."""
+        """By the name of their topic or partition, as the clients wrote it."""
         self._count_before = 0
         """The number of messages at the last check for more."""
         self._turns = 0
@@ -73,7 +76,7 @@ class Gatherer:
         if self._jobs is None:
             from logmq.protocols.text.job_gathering import JobGatherer  # noqa: PLC0415
 
-            self._jobs = JobGatherer(self._broker)
+            self._jobs = JobGatherer(self._broker, self._loop)
         return self._jobs
 
     def take(self, chunk: bytes, sender: GatheredSender, access: Access) -> bool:
@@ -81,21 +84,27 @@ class Gatherer:
 
         Ordering: senders are answered in the order of the calls. Durability: as for an append, once it is answered.
         """
-        end = len(chunk) - 1
-        if chunk[0] not in b"Pp" or end > COMMAND_LINE_SIZE_MAX or chunk.find(b"\n") != end:
+        if len(chunk) > COMMAND_LINE_SIZE_MAX:
             return False
-        prefix = chunk[: chunk.find(b" ", PRODUCE_SIZE) + 1]
-        gathered = self._gathered.get(prefix) or self._look_up(prefix)
-        if gathered is None or (access.limited and not access.may(_WRITE, _TOPIC, gathered.topic_name)):
+        line, newline, rest = chunk.partition(b"\n")
+        if rest or not newline or len(words := line.split(b" ", 2)) < 3:
             return False
-        payload = chunk[len(prefix) : end - (chunk[end - 1] == RETURN)]
+        command, name, payload = words
+        if command != b"PRODUCE" and command.upper() != b"PRODUCE":
+            return False
+        gathered = self._gathered.get(name) or self._look_up(b"PRODUCE %b " % name)
+        if gathered is None or (access.limited and not access.may(_WRITE, _TOPIC, gathered.partition.topic)):
+            return False
+        payload = payload.removesuffix(b"\r")
         if len(payload) > gathered.size_max:
             return False
-        if not gathered.senders:
-            self._begin(prefix, gathered)
+        if not (senders := gathered.senders):
+            if not self._gathered:
+                self._loop.call_soon(self._end_turn)
+            self._gathered[name] = gathered
         gathered.payloads.append(payload)
-        gathered.senders.append(sender)
-        if len(gathered.senders) == GATHERED_COUNT_MAX:
+        senders.append(sender)
+        if len(senders) == GATHERED_COUNT_MAX:
             self.flush()
         return True
 
@@ -108,78 +117,63 @@ class Gatherer:
             topic = self._broker.check_producible(partition)
         except LogMQError:
             return None
-        return _Gathered(partition, topic)
-
-    def _begin(self, prefix: bytes, gathered: _Gathered) -> None:
-        if not self._gathered:
-            self._loop.call_soon(self._end_turn)
-        self._gathered[prefix] = gathered
+        return _Gathered(partition, topic, topic.settings.message_size_max_bytes, [], [])
 
     def _end_turn(self) -> None:
         """Append, or wait another turn: clients that were just answered are about to send, and one sync serves all."""
-        count = sum([len(each.senders) for each in self._gathered.values()])
-        if self._turns < TURNS_MAX and count > max(self._count_before, 1):
+        count = 0
+        for each in self._gathered.values():
+            count += len(each.senders)
+        if count > 1 and count > self._count_before and self._turns < TURNS_MAX:
             self._count_before = count
             self._turns += 1
             self._loop.call_soon(self._end_turn)
-        elif self._gathered:
-            gathered, appending = self._append(at_once=True)
-            appending.add_done_callback(partial(self._answer, gathered))
+        elif count:
+            gathered = self._gathered.values()
+            self._append(at_once=True).add_done_callback(partial(self._answer, gathered))
 
     def flush(self) -> None:
         """Append what was gathered, so that later appends come after it. No sender is answered before this returns."""
-        if self._gathered:
-            gathered, appending = self._append(at_once=False)
+        if gathered := self._gathered.values():
+            appending = self._append(at_once=False)
             if appending.done():
                 self._loop.call_soon(self._answer, gathered, appending)
             else:
                 appending.add_done_callback(partial(self._answer, gathered))
 
-    def _append(self, *, at_once: bool) -> tuple[list[_Gathered], Appending]:
-        gathered, self._gathered = list(self._gathered.values()), {}
+    def _append(self, *, at_once: bool) -> Appending:
+        gathered, self._gathered = self._gathered, {}
         self._count_before = self._turns = 0
-        now_ms = self._clock.now_ms()
-        return gathered, self._broker.records.append([each.encode(now_ms) for each in gathered], at_once=at_once)
+        appends, now_ms = [], self._clock.now_ms()
+        for each in gathered.values():
+            appends.append(append := append_of(each.topic, each.partition, each.payloads, now_ms))
+            each.offsets = offsets_of(each.topic, append)
+        return self._broker.records.append(appends, at_once=at_once)
 
-    def _answer(self, gathered: list[_Gathered], appending: Appending) -> None:
-        counted = self._broker.metrics.text["PRODUCE"]
-        for each, result in zip(gathered, appending.result(), strict=True):
-            counted.count += len(each.senders)
+    def _answer(self, gathered: Iterable[_Gathered], appending: Appending) -> None:
+        counted, results = self._broker.metrics.text["PRODUCE"], iter(appending.result())
+        for each in gathered:
+            result, count = next(results), len(each.senders)
             if isinstance(result, LogMQError):
-                counted.failed(code_of(result), len(each.senders))
-            for sender, answer in zip(each.senders, each.answers(result), strict=True):
+                counted.failed(code_of(result), count)
+                answers = iter([error_line(result)] * count)
+            else:
+                answers = iter(acks(result.first_offset, each.offsets).splitlines(True))
+            for sender in each.senders:
                 try:
-                    sender.answered(answer)
+                    sender.answered(next(answers))
                 except Exception:  # a bug in one connection must not leave the others unanswered
                     _log.exception("failed to deliver an answer to a connection")
+            counted.count += count
 
 
-class _Gathered:
+class _Gathered(Struct):
     """The messages for one partition, and their senders."""
 
-    __slots__ = ("_append", "_partition", "_topic", "payloads", "senders", "size_max")
-
-    def __init__(self, partition: TopicPartition, topic: TopicMetadata) -> None:
-        self._partition = partition
-        self._topic = topic
-        self._append: Append | None = None
-        self.size_max = topic.settings.message_size_max_bytes
-        self.payloads: list[bytes] = []
-        self.senders: list[GatheredSender] = []
-
-    @property
-    def topic_name(self) -> str:
-        """The topic to which they go."""
-        return self._partition.topic
-
-    def encode(self, now_ms: int) -> Append:
-        """All messages as one append."""
-        self._append = append_of(self._topic, self._partition, self.payloads, now_ms)
-        return self._append
-
-    def answers(self, result: AppendResult) -> list[bytes]:
-        """The answer to each sender."""
-        if isinstance(result, LogMQError):
-            return [error_line(result)] * len(self.senders)
-        assert self._append is not None
-        return acks(result.first_offset, offsets_of(self._topic, self._append)).splitlines(keepends=True)
+    partition: TopicPartition
+    topic: TopicMetadata
+    size_max: int
+    payloads: list[bytes]
+    senders: list[GatheredSender]
+    offsets: Sequence[int] = ()
+    """Once they are encoded: those of the messages, relative to the first."""

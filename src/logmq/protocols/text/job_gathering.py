@@ -14,27 +14,33 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import defaultdict
 from contextlib import suppress
 from functools import lru_cache
+from operator import add
 from typing import NamedTuple, Protocol
+
+from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
 from logmq.log_relay import logger
 from logmq.protocols.jobs import give_back, is_open_for, require_work
-from logmq.protocols.text.answers import OK, code_of, error_line, job_line
+from logmq.protocols.text.answers import OK, code_of, error_line
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.gathering import TURNS_MAX
 from logmq.protocols.text.job_arguments import CACHED_LINE_COUNT, parse_queue
 from logmq.protocols.text.requests import Done, Take
-from logmq.protocols.text.working import known_error
+from logmq.protocols.text.working import known_error, lines_of
 from logmq.security.access import Access
 from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, check_worker
 
 _log = logger(__name__)
 
-_CHUNK = re.compile(rb"(?:DONE (\S+ \S+) ([0-9]{1,9})-([0-9]{1,18})-([1-9a-f][0-9a-f]{0,14})\n)?(?:(TAKE [ -~]+)\n)?")
+_CHUNK = re.compile(rb"(?:DONE ([^ ]+ [^ ]+) ([0-9]{1,9})-([0-9]{1,18})-([1-9a-f][0-9a-f]{0,14})\n)?(?:(TAKE .+)\n)?")
+_PRINTABLE = re.compile(rb"[ -~]*")
+"""Matching this takes longer than the rest of a chunk, so it is left to `_examine`, which is cached."""
 
 
 class GatheredWorker(Protocol):
@@ -55,27 +61,26 @@ class _Kind(NamedTuple):
     lock_ms: int | None
 
 
-class _Round:
+class _Round(Struct):
     """The workers that are served together."""
 
-    __slots__ = ("locks", "names", "requests", "task", "workers")
-
     task: asyncio.Task[None]
-
-    def __init__(self) -> None:
-        self.workers: list[GatheredWorker] = []
-        self.requests: list[Take | None] = []
-        self.names: list[str] = []
-        self.locks: dict[tuple[bytes, bytes], dict[int, int]] = {}
-        """By the partition and the token of a lock: the offsets of its finished jobs, with their workers' numbers."""
+    is_open: bool
+    """Whether `is_open_for` holds for every client."""
+    locks: defaultdict[tuple[bytes, bytes], dict[int, int]]
+    """By the partition and the token of a lock: the offsets of its finished jobs, with their workers' numbers."""
+    workers: list[GatheredWorker] = []
+    requests: list[Take | None] = []
+    names: list[str] = []
 
 
 class JobGatherer:
-    """Gathers the workers of all connections. Belongs to the event loop's thread."""
+    """Gathers the workers of all connections. Not thread-safe."""
 
-    __slots__ = ("_broker", "_rounds")
+    __slots__ = ("_broker", "_loop", "_rounds")
 
-    def __init__(self, broker: BrokerCore) -> None:
+    def __init__(self, broker: BrokerCore, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
         self._broker = broker
         self._rounds: dict[_Kind, _Round] = {}
 
@@ -91,13 +96,15 @@ class JobGatherer:
         kind, request = _examine(queue, line)
         if kind is None or (access.limited and not _may_work(access, kind)):
             return None
-        if kind.takes and not is_open_for(self._broker, access, kind.group, kind.topic):
-            return None
-        round = self._rounds.get(kind) or self._begin(kind)
+        round = self._rounds.get(kind)
+        if round is None or not round.is_open:
+            if kind.takes and not is_open_for(self._broker, access, kind.group, kind.topic):
+                return None
+            round = round or self._begin(kind)
         number = len(round.workers)
         if number == JOBS_TAKEN_MAX:
             return None
-        if queue and round.locks.setdefault((partition, token), {}).setdefault(int(offset), number) != number:
+        if queue and round.locks[partition, token].setdefault(int(offset), number) != number:
             return None  # another client has sent the same receipt
         round.workers.append(worker)
         round.requests.append(request)
@@ -106,8 +113,8 @@ class JobGatherer:
         return round.task
 
     def _begin(self, kind: _Kind) -> _Round:
-        round = self._rounds[kind] = _Round()
-        round.task = asyncio.ensure_future(self._serve(kind))
+        is_open = not self._broker.queue_registry.is_limited(kind.group, kind.topic)
+        round = self._rounds[kind] = _Round(self._loop.create_task(self._serve(kind)), is_open, defaultdict(dict))
         return round
 
     async def _serve(self, kind: _Kind) -> None:
@@ -118,15 +125,13 @@ class JobGatherer:
             count = len(round.workers)
             await asyncio.sleep(0)
         del self._rounds[kind]
-        taking = asyncio.ensure_future(self._take(kind, round.names)) if kind.takes else None
+        taking = self._loop.create_task(self._take(kind, round.names)) if kind.takes else None
         answers = await self._finish(kind, round) if kind.finishes else [b""] * len(round.workers)
-        jobs, returns = [] if taking is None else await taking, []
-        for worker, answer, (line, taken, offset) in zip(round.workers, answers, jobs, strict=False):
-            if not _deliver(worker, answer + line, None):
-                returns.append(Ack(kind.topic, taken.partition, [offset], Outcome.RETURN, taken.token))
-        for number in range(len(jobs), len(answers)):
-            _deliver(round.workers[number], answers[number], round.requests[number])
-        await give_back(self._broker, kind.group, returns)
+        taken, lines = ([], []) if taking is None else await taking
+        answers[: len(lines)] = map(add, answers, lines)
+        round.requests[: len(lines)] = [None] * len(lines)
+        if gone := _deliver(round, answers):
+            await give_back(self._broker, kind.group, _returns(taken, gone))
 
     async def _finish(self, kind: _Kind, round: _Round) -> list[bytes]:
         """The answer to each worker's DONE."""
@@ -139,6 +144,8 @@ class JobGatherer:
                 errors = await self._broker.queues.acknowledge(kind.group, "", acks)
             except Exception as failure:
                 errors = [known_error(failure)] * len(parts)
+            if not any(errors):
+                break
             refused, parts = [(*part, error) for part, error in zip(parts, errors, strict=True) if error], []
             for partition, token, jobs, error in refused:
                 if len(jobs) > 1:  # the jobs of a lock are refused together, so try them one by one
@@ -148,27 +155,27 @@ class JobGatherer:
                     counted.failed(code_of(error))
         return answers
 
-    async def _take(self, kind: _Kind, names: list[str]) -> list[tuple[bytes, Taken, int]]:
-        """The line, the lock and the offset of each job that is ready; none after an error."""
+    async def _take(self, kind: _Kind, names: list[str]) -> tuple[list[Taken], list[bytes]]:
+        """The jobs that are ready, and the line of each; none after an error."""
         wanted = TakeRequest(
             {kind.topic: None}, names[0], len(names), 0, kind.lock_ms, workers=names, wants_values=True
         )
         try:
-            jobs = [
-                (job_line(taken.partition, offset, taken.token, attempt, value or b""), taken, offset)
-                for taken in await self._broker.queues.take(kind.group, wanted)
-                for offset, attempt, value in zip(taken.offsets, taken.attempts, taken.values(), strict=True)
-            ]
+            taken, lines = await self._broker.queues.take(kind.group, wanted), []
+            for one in taken:
+                lines += lines_of(one)
         except Exception as error:
             known_error(error)  # logs a bug; the normal path tells the clients
-            return []
-        self._broker.metrics.text[Take.command].count += len(jobs)
-        return jobs
+            return [], []
+        self._broker.metrics.text[Take.command].count += len(lines)
+        return taken, lines
 
 
 @lru_cache(CACHED_LINE_COUNT)
 def _examine(queue: bytes | None, line: bytes | None) -> tuple[_Kind | None, Take | None]:
     """The kind and the TAKE of a chunk, given the queue of its DONE and its TAKE line. No kind if it is unusual."""
+    if not _PRINTABLE.fullmatch((queue or b"") + (line or b"")):
+        return None, None
     with suppress(LogMQError):
         finished = None if queue is None else parse_queue(*queue.split())
         request = None if line is None else parse_line(line)
@@ -187,9 +194,22 @@ def _may_work(access: Access, kind: _Kind) -> bool:
     return False
 
 
-def _deliver(worker: GatheredWorker, answer: bytes, unanswered: Take | None) -> bool:
-    try:
-        return worker.worked(answer, unanswered)
-    except Exception:  # a bug in one connection must not leave the others unanswered
-        _log.exception("failed to deliver an answer to a connection")
-        return False
+def _deliver(round: _Round, answers: list[bytes]) -> list[int]:
+    """Answer the workers of a round. Returns the numbers of those that did not get their answers."""
+    gone = []
+    for number, worker in enumerate(round.workers):
+        try:
+            if not worker.worked(answers[number], round.requests[number]):
+                gone.append(number)
+        except Exception:  # a bug in one connection must not leave the others unanswered
+            _log.exception("failed to deliver an answer to a connection")
+            gone.append(number)
+    return gone
+
+
+def _returns(taken: list[Taken], numbers: list[int]) -> list[Ack]:
+    """The acknowledgements that give back the jobs of the workers with these numbers, if they had any."""
+    jobs = [
+        Ack(one.topic, one.partition, [offset], Outcome.RETURN, one.token) for one in taken for offset in one.offsets
+    ]
+    return [jobs[number] for number in numbers if number < len(jobs)]

@@ -15,7 +15,7 @@ from logmq.errors import LogMQError
 from logmq.limits import KIB
 from logmq.log_relay import logger
 from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, take_for
-from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_line
+from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_lines
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.producing import Refusal
@@ -120,13 +120,16 @@ class Worker:
 
 
 def _answer_of(request: Take, taken: Sequence[Taken]) -> bytes:
-    encode = b64encode if request.is_base64 else bytes
-    lines = [
-        job_line(one.partition, offset, one.token, attempt, encode(value or b""))
-        for one in taken
-        for offset, attempt, value in zip(one.offsets, one.attempts, one.values(), strict=True)
-    ]
+    lines = [line for one in taken for line in lines_of(one, is_base64=request.is_base64)]
     return b"".join(lines) + (end(len(lines)) if request.count is not None else b"" if lines else NONE)
+
+
+def lines_of(taken: Taken, *, is_base64: bool = False) -> list[bytes]:
+    """The `JOB` line of each job. A null value is sent as an empty one."""
+    payloads = taken.payloads or [value or b"" for value in taken.values()]
+    if is_base64:
+        payloads = list(map(b64encode, payloads))
+    return job_lines(taken.partition, taken.token, taken.offsets, taken.attempts, payloads)
 
 
 async def change_job(context: TextContext, request: Done | Retry | Reject | Extend | Cancel) -> bytes:

@@ -45,8 +45,8 @@ from logmq.storage.transactions import LogTransactions
 _INLINE, _SPAN, _VOID, _PLAIN = PartKind.INLINE, PartKind.SPAN, PartKind.VOID, Format.PLAIN
 """Module constants, because looking up a member of an enumeration takes longer than the rest of a test."""
 
-_Place: TypeAlias = tuple[list[AppendResult], int]
-"""A list of results and an index in it."""
+_Place: TypeAlias = tuple[Append, list[AppendResult], int]
+"""An append, and the list and the index at which its result goes."""
 
 
 class _LogAppends(Struct):
@@ -55,7 +55,6 @@ class _LogAppends(Struct):
     log: PartitionLog
     appends: list[Append] = []
     places: list[_Place] = []
-    """Where the result of each append goes."""
     size: int = 0
     """The bytes of the appends."""
     idempotent: bool = False
@@ -65,7 +64,7 @@ class _LogAppends(Struct):
 
     def fail(self, error: LogMQError) -> None:
         """Give all appends this error: what was left out may repeat one that fails."""
-        for results, index in (*self.places, *self.left_out):
+        for _, results, index in (*self.places, *self.left_out):
             results[index] = error
 
 
@@ -121,10 +120,10 @@ class Commits:
         A sync that was started continues meanwhile and has finished afterwards. Durability: none before `sync`.
         Raises: SyncFailed, OSError (not for a full disk), both final.
         """
-        groups = self._by_log(calls)
+        (groups, size), atomic = self._by_log(calls), calls[0].atomic
         self._producers_before.clear()
         try:
-            self._reserve_journal_space(len(groups) + calls[0].atomic, sum([group.size for group in groups]))
+            self._reserve_journal_space(len(groups) + atomic, size)
         except OSError as error:
             refusal = _as_refusal(error)
             for group in groups:
@@ -143,18 +142,20 @@ class Commits:
             except OSError as error:
                 self._restore_producers(group.log)
                 group.fail(_as_refusal(error))
-        if calls[0].atomic and any(map(_is_failure, calls[0].results)):
+        if atomic and any(map(_is_failure, calls[0].results)):
             self._undo(placed)
-        elif placed and self._enter_into_journal(placed, timestamp_ms, atomic=calls[0].atomic):
-            self._write_to_logs(placed, timestamp_ms, atomic=calls[0].atomic)
-        if calls[0].atomic and (failure := next(filter(_is_failure, calls[0].results), None)) is not None:
+        elif placed and self._enter_into_journal(placed, timestamp_ms, atomic=atomic):
+            self._write_to_logs(placed, timestamp_ms, atomic=atomic)
+        if atomic and (failure := next(filter(_is_failure, calls[0].results), None)) is not None:
             assert len(calls) == 1, "an atomic call has a commit of its own"
             calls[0].results = [failure] * len(calls[0].appends)
-        self.wait_for_sync()  # even if nothing was stored: a repeated batch may be in the commit that is being synced
+        if self._under_way is not None:  # even if nothing was stored: a repeated batch may be in that commit
+            self.wait_for_sync()
 
-    def _by_log(self, calls: Sequence[AppendCall]) -> Collection[_LogAppends]:
-        """Group appends by log, in order; those without a log get their result here."""
+    def _by_log(self, calls: Sequence[AppendCall]) -> tuple[Collection[_LogAppends], int]:
+        """The appends by log, in order, and their size. Those without a log get their result here."""
         groups: dict[PartitionLog, _LogAppends] = {}
+        size = 0
         for call in calls:
             results: list[AppendResult] = [_NOT_YET] * len(call.appends)
             call.results = results
@@ -171,30 +172,31 @@ class Commits:
                 if group is None:
                     group = groups[log] = _LogAppends(log)
                 group.appends.append(append)
-                group.places.append((results, index))
+                group.places.append((append, results, index))
                 group.size += len(append.data)
+                size += len(append.data)
                 if append.producer is not None:
                     group.idempotent = True
-        return groups.values()
+        return groups.values(), size
 
     def _leave_out_repeated(self, group: _LogAppends, timestamp_ms: int) -> None:
         """Leave out batches that idempotent producers have sent before or out of order, and set their results."""
-        log, appends, places = group.log, group.appends, group.places
+        log, places = group.log, group.places
         group.appends, group.places = [], []
-        offset = log.tail.offset
-        for append, (results, index) in zip(appends, places, strict=True):
+        offset = log.tail.end.offset
+        for append, results, index in places:
             batch = append.producer
             if batch is not None:
                 known = log.producers.check(batch)
                 if known is not None:
                     results[index] = known
-                    group.left_out.append((results, index))
+                    group.left_out.append((append, results, index))
                     group.size -= len(append.data)
                     continue
                 self._producers_before.setdefault(log, []).append(log.producers.before(batch.producer_id))
                 log.producers.add(batch, Appended(offset, offset + append.offset_count, timestamp_ms))
             group.appends.append(append)
-            group.places.append((results, index))
+            group.places.append((append, results, index))
             offset += append.offset_count
 
     def _restore_producers(self, log: PartitionLog) -> None:
@@ -221,22 +223,24 @@ class Commits:
 
     def _write_to_logs(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> None:
         """Step 2. The journal then also says what of the commit found no space in its log."""
-        stored: list[_Stored] = []
-        failed: list[_Stored] = []
-        for one in placed:
-            group, place = one
+        failed: set[PartitionLog] = set()
+        for group, place in placed:
             try:
                 group.log.write(place)
-                stored.append(one)
             except OSError as error:
                 group.fail(_as_refusal(error))
-                failed.append(one)
-        if failed and atomic:
-            stored, failed = [], list(placed)
+                failed.add(group.log)
         if failed:
-            self._make_void(failed, timestamp_ms)
-        for group, place in stored:
+            placed = self._without(failed, placed, timestamp_ms, atomic=atomic)
+        for group, place in placed:
             self._count_stored(group, place, timestamp_ms)
+
+    def _without(
+        self, failed: Collection[PartitionLog], placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool
+    ) -> list[_Stored]:
+        """Take back what these logs had no space for, or all of an atomic commit. Returns the rest."""
+        self._make_void([one for one in placed if atomic or one[0].log in failed], timestamp_ms)
+        return [] if atomic else [one for one in placed if one[0].log not in failed]
 
     def _make_void(self, placed: Sequence[_Stored], timestamp_ms: int) -> None:
         """Take back a part of the last commit, of which nobody was told. Raises: OSError, SyncFailed."""
@@ -257,7 +261,7 @@ class Commits:
             self._transactions[group.log] = group.log.producers.transactions
         offset = placed.before.offset
         frame_count = 0
-        for append, (results, index) in zip(group.appends, group.places, strict=True):
+        for append, results, index in group.places:
             end = offset + append.offset_count
             results[index] = Appended(offset, end, timestamp_ms)
             offset = end
@@ -331,9 +335,11 @@ class Commits:
 
     def sync(self) -> None:
         """Make everything written durable and visible: steps 3 and 4. Raises: SyncFailed, which is final."""
-        self.wait_for_sync()
-        if self.unsynced:
-            self._sync_journal()
+        if self._under_way is not None:
+            self.wait_for_sync()
+        if self._durable < self.journal.commit:
+            if self.journal.synced < self.journal.commit:
+                self._sync_journal()
             self._sync_spans(self._spans, self._journal_s)
             self._spans.clear()
             self._durable = self.journal.commit
@@ -345,7 +351,8 @@ class Commits:
         `done` is called by another thread once everything is durable and visible, or with the error that
         `wait_for_sync` will raise. Without an executor all of this happens in `wait_for_sync`.
         """
-        self._sync_journal()
+        if self.journal.synced < self.journal.commit:
+            self._sync_journal()
         spans, ends, commit, journal_s = self._spans, self._ends, self.journal.commit, self._journal_s
         transactions = self._transactions
         self._spans, self._ends, self._transactions = {}, {}, {}
@@ -369,22 +376,24 @@ class Commits:
             self._durable = commit
 
     def _sync_journal(self) -> None:
-        if self.journal.synced < self.journal.commit:
-            began = monotonic()
-            self.journal.sync()
-            self._journal_s = monotonic() - began
+        began = monotonic()
+        self.journal.sync()
+        self._journal_s = monotonic() - began
 
     def _sync_spans(self, spans: Mapping[str, File], journal_s: float) -> None:
         """Sync the logs' own files. `journal_s` is how long the sync of the journal took for these commits."""
-        began = monotonic()
-        if self._executor is None or len(spans) < 2:
-            for file in spans.values():
-                file.sync()
-        else:
-            for sync in [self._executor.submit(file.sync) for file in spans.values()]:
-                sync.result()
+        took_s = journal_s
+        if spans:
+            began = monotonic()
+            if self._executor is None or len(spans) < 2:
+                for file in spans.values():
+                    file.sync()
+            else:
+                for sync in [self._executor.submit(file.sync) for file in spans.values()]:
+                    sync.result()
+            took_s += monotonic() - began
         self._checkpointer.check()
-        self.metrics.sync_seconds.observe(journal_s + monotonic() - began)
+        self.metrics.sync_seconds.observe(took_s)
 
     def publish(self) -> None:
         """Let readers see everything written, whether it is durable or not: the sync mode decides that."""
@@ -398,7 +407,7 @@ class Commits:
             self._checkpointer.run()
             self.journal.begin_later()
             self.journal.begin_later = None
-        if self.journal.has_space(part_count, min(data_size, INLINE_SIZE_MAX)):
+        if self.journal.has_space(part_count, data_size if data_size < INLINE_SIZE_MAX else INLINE_SIZE_MAX):
             return
         self.sync()
         if self.journal.roll():

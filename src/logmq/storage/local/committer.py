@@ -138,11 +138,12 @@ class Committer:
 
     def _commit_here(self, calls: list[PendingCall]) -> None:
         try:
-            self._commit(calls)
+            took_s = self._commit(calls)
         except BaseException as error:
             self._end(error, list(calls))
         else:
-            self._owner.committed(calls)
+            self._owner.committed(calls)  # first, as it answers the clients
+            self._observe(took_s)
 
     def _calls_done(self, calls: list[PendingCall]) -> None:
         self._given_count -= len(calls)
@@ -216,7 +217,7 @@ class Committer:
         if size >= OVERLAPPING_SIZE_MIN and self._sync.name == "always":
             self._commit_overlapping(calls)
         else:
-            self._commit(calls)
+            self._observe(self._commit(calls))
             self._loop.call_soon_threadsafe(self._calls_done, calls)
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
@@ -225,7 +226,7 @@ class Committer:
 
         def synced(error: BaseException | None) -> None:
             if error is None:
-                self._observe(began)
+                self._observe(monotonic() - began)
                 self._loop.call_soon_threadsafe(self._calls_done, calls)
                 self._syncing = []  # only now: at every moment these calls are either here or answered
             else:
@@ -235,17 +236,17 @@ class Committer:
         self._syncing = calls
         self._commits.begin_sync(synced)
 
-    def _commit(self, calls: list[PendingCall]) -> None:
+    def _commit(self, calls: list[PendingCall]) -> float:
+        """Carry out a commit, and return the seconds that it took."""
         began = monotonic()
         self._commits.write(calls)
         if self._sync.name == "always":
             self._commits.sync()
         elif self._sync.name == "never":
             self._commits.publish()
-        self._observe(began)
+        return monotonic() - began
 
-    def _observe(self, began: float) -> None:
-        took_s = monotonic() - began
+    def _observe(self, took_s: float) -> None:
         self._average_s += _WEIGHT * (took_s - self._average_s)
         self._commits.metrics.commit_seconds.observe(took_s)
 

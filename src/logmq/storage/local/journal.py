@@ -51,10 +51,11 @@ RECORD_MAGIC = b"LMQR"
 _RECORD = struct.Struct("<IIQQQ")
 _RECORD_HEAD_SIZE = 8 + _RECORD.size
 _PART = struct.Struct("<QQQQQQII")
+_PART_SIZE = _PART.size
 _U32 = struct.Struct("<I")
 assert HEADER_SIZE == 32
 assert _RECORD_HEAD_SIZE == 40
-assert _PART.size == 56
+assert _PART_SIZE == 56
 _ALIGNMENT = 8
 _ZEROS = bytes(1 << 18)
 _ERASED_AT_ONCE = 1 << 21
@@ -313,8 +314,8 @@ class Journal:
 
     def has_space(self, part_count: int, data_size: int) -> bool:
         """Whether a record of this size fits in the file in use, and after it one that makes each of its parts void."""
-        size = _aligned(_RECORD_HEAD_SIZE + part_count * _PART.size + data_size)
-        return self._position + size + _RECORD_HEAD_SIZE + part_count * _PART.size <= self._active.size
+        end = self._position + 2 * (_RECORD_HEAD_SIZE + part_count * _PART_SIZE) + data_size
+        return end + -end % _ALIGNMENT <= self._active.size
 
     def append(
         self, timestamp_ms: int, parts: Sequence[bytes], data: Sequence[Octets], durable: int | None = None
@@ -324,20 +325,19 @@ class Journal:
         `durable` is the last commit of which everything is durable, by default the last one that `sync` has covered.
         There must be space for the record. Raises: OSError, after which it does not count.
         """
-        data_size = sum(map(len, data))
+        active, commit, data_size = self._active, self.commit + 1, sum(map(len, data))
         synced = self.synced if durable is None else durable
-        head = encode_record(self._salt, self.commit + 1, synced, timestamp_ms, parts, data_size)
+        head = encode_record(self._salt, commit, synced, timestamp_ms, parts, data_size)
         end = self._position + len(head) + data_size
-        assert end <= self._active.size
+        assert end <= active.size
         try:
-            self._active.file.write_at(self._position, [head, *data])
+            active.file.write_at(self._position, [head, *data])
         except OSError:
             # The missing part may equal what was there before: the record must not be complete by chance.
-            self._active.file.write_at(self._position, [bytes(len(RECORD_MAGIC))])
+            active.file.write_at(self._position, [bytes(len(RECORD_MAGIC))])
             raise
-        self._position = _aligned(end)
-        self.commit += 1
-        self._active.last_commit = self.commit
+        self._position = end + -end % _ALIGNMENT
+        self.commit = active.last_commit = commit
 
     def sync(self) -> None:
         """Make all records durable. Raises: SyncFailed, which is final."""

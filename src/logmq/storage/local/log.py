@@ -141,28 +141,29 @@ class PartitionLog:
         """
         if self.spec.format is _BATCH and not self.tail.end.position:
             return max(0, timestamp_ms)  # a batch may have been stored with -1 for no time
-        return max(self.last_append_ms, timestamp_ms)
+        return timestamp_ms if timestamp_ms > self.last_append_ms else self.last_append_ms
 
     def _move_tail(
         self, appends: Sequence[Append], size: int, timestamp_ms: int, leader_epoch: int
     ) -> tuple[list[Octets], int]:
         """Move the tail over appends; returns their bytes as they are stored, and the time to index them under."""
-        tail = self.tail
-        placed = []
-        offset, latest_ms = tail.end.offset, -1
+        tail, place, latest_ms = self.tail, self.codec.place, -1
         for append in appends:
-            placed.append(self.codec.place(append.data, append.starts, offset, leader_epoch))
-            offset += append.offset_count
-            latest_ms = max(latest_ms, timestamp_ms if append.timestamp_ms is None else append.timestamp_ms)
+            time_ms = timestamp_ms if append.timestamp_ms is None else append.timestamp_ms
+            latest_ms = time_ms if time_ms > latest_ms else latest_ms
         latest_ms = self.latest_ms(timestamp_ms if latest_ms < 0 else latest_ms)
-        if len(placed) > 1 and not tail.reaches_boundary(size):
-            # Many small appends cost less together: one checksum, one buffer to write.
-            placed = [b"".join(placed)]
-            tail.add(placed[0], (), (), offset - tail.end.offset, latest_ms)
-        else:
-            for append, data in zip(appends, placed, strict=True):
+        # Many small appends cost less together: one checksum, one buffer to write.
+        is_joined = len(appends) > 1 and not tail.reaches_boundary(size)
+        buffers, offset = [], tail.end.offset
+        for append in appends:
+            buffers.append(data := place(append.data, append.starts, offset, leader_epoch))
+            offset += append.offset_count
+            if not is_joined:
                 tail.add(data, append.starts, append.offsets, append.offset_count, latest_ms)
-        return placed, latest_ms
+        if is_joined:
+            buffers = [b"".join(buffers)]
+            tail.add(buffers[0], (), (), offset - tail.end.offset, latest_ms)
+        return buffers, latest_ms
 
     def undo(self, placed: PlacedAppends) -> None:
         """Take back what was placed last, and cut off what `write` has written of it. Raises: OSError."""

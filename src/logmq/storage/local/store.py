@@ -62,6 +62,8 @@ T = TypeVar("T")
 
 _log = logger(__name__)
 
+_QUEUE_IS_FULL = "too many bytes are waiting for the disk (append_queue_size_bytes); retry later"
+
 
 class LocalStore:
     """Logs in one directory. Created by `open`, inside a running event loop."""
@@ -154,23 +156,15 @@ class LocalStore:
             return held
         size = sum([len(append.data) for append in appends]) if len(appends) > 1 else len(appends[0].data)
         call = PendingCall(appends, size, atomic=atomic)
-        refused = self._refusal()
-        if refused is None:
+        if self._failure is not None or self._closed:
+            call.complete([self._failure or Unavailable("the broker is stopping")] * len(appends))
+        elif self._waiting_bytes >= 2 * self._config.append_queue_size_bytes:
+            call.complete([Throttled(_QUEUE_IS_FULL)] * len(appends))
+        else:
             self._waiting_bytes += size
             self._waiting_calls += 1
             self._committer.submit(call, at_once=at_once)
-        else:
-            call.complete([refused] * len(appends))
         return call
-
-    def _refusal(self) -> LogMQError | None:
-        if self._failure is not None:
-            return self._failure
-        if self._closed:
-            return Unavailable("the broker is stopping")
-        if self._waiting_bytes >= 2 * self._config.append_queue_size_bytes:
-            return Throttled("too many bytes are waiting for the disk (append_queue_size_bytes); retry later")
-        return None
 
     def backpressure(self) -> asyncio.Future[None] | None:
         """See `Records.backpressure`."""
@@ -196,8 +190,8 @@ class LocalStore:
         for call in calls:
             self._waiting_bytes -= call.size
             call.complete(call.results)
-        if self._waiters:
-            for partition in {append.partition for call in calls for append in call.appends}:
+        if awaited := self._waiters.partitions:
+            for partition in {one.partition for call in calls for one in call.appends if one.partition in awaited}:
                 self._wake(partition)
         if self._capacity is not None and self._waiting_bytes < self._config.append_queue_size_bytes:
             capacity, self._capacity = self._capacity, None

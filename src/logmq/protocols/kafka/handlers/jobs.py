@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from itertools import compress
+from operator import not_
 
 import msgspec
 from msgspec.structs import replace
@@ -43,14 +45,16 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     response = JobsResponse()
     try:
         request = _request(frame, 0)
-        with suppress(asyncio.CancelledError):
-            if (bucket := context.session.rates.fetch) is not None:
-                await bucket.paid()
-            if request.take is not None:
-                response.coordinator = _coordinator(request.group, context)
-                take = _take if response.coordinator is None else _take_elsewhere
-                response.taken = await take(request.group, request.take, context)
-                _keep_locks(request, response, context)
+        if (bucket := context.session.rates.fetch) is not None:
+            await bucket.paid()
+        if request.take is not None:
+            response.coordinator = _coordinator(request.group, context)
+            take = _take if response.coordinator is None else _take_elsewhere
+            response.taken = await take(request.group, request.take, context)
+            if request.keeps_locks:
+                context.shared.kept_locks.taken(request.group, response.taken, context)
+    except asyncio.CancelledError:
+        pass
     except BadFrame:
         raise
     except LogMQError as error:
@@ -63,7 +67,8 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     response = JobsResponse()
     try:
         request = _request(frame, JOBS_TAKEN_MAX)
-        require_work(context.access, request.group, {ack.topic for ack in request.acks})
+        if (access := context.session.access).limited:
+            require_work(access, request.group, {ack.topic for ack in request.acks})
         errors = await context.broker.queues.acknowledge(request.group, "", request.acks)
     except BadFrame:
         raise
@@ -76,7 +81,10 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             with suppress(LogMQError):  # the worker's next TakeJobs gets the error
                 response.taken = await _take(request.group, replace(request.take, wait_ms=0), context)
         response.coordinator = _coordinator(request.group, context)
-        _keep_locks(request, response, context)
+        if request.keeps_locks:
+            accepted = compress(request.acks, map(not_, errors))
+            context.shared.kept_locks.acknowledged(request.group, accepted, context)
+            context.shared.kept_locks.taken(request.group, response.taken, context)
     return respond(frame, _ENCODER.encode(response))
 
 
@@ -107,7 +115,7 @@ def _check_parts(parts: _Parts) -> None:
 
 
 async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
-    require_work(context.access, group, request.topics)
+    require_work(context.session.access, group, request.topics)
     bucket = context.session.rates.fetch
     if len(context.job_workers) < _WORKERS_NOTED_MAX:
         context.job_workers.add(request.worker)
@@ -129,14 +137,6 @@ async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContex
         with suppress(asyncio.CancelledError):
             await asyncio.wait([taking])
     return taking.result()
-
-
-def _keep_locks(request: JobsRequest, response: JobsResponse, context: KafkaContext) -> None:
-    if request.keeps_locks:
-        kept = context.shared.kept_locks
-        accepted = [ack for ack, refusal in zip(request.acks, response.refusals, strict=True) if refusal is None]
-        kept.acknowledged(request.group, accepted, context)
-        kept.taken(request.group, response.taken, context)
 
 
 def _coordinator(group: str, context: KafkaContext) -> tuple[str, int] | None:

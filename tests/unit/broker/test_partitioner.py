@@ -23,7 +23,7 @@ from logmq.wire.partitioner import murmur2, partition_of
         (b"abc", 479470107),
     ],
 )
-def test_the_hash_is_kafkas(key: bytes, signed: int) -> None:
+def test_the_hash_matches_kafka(key: bytes, signed: int) -> None:
     """The values that Kafka's own tests expect of it."""
     assert murmur2(key) == signed & 0xFFFFFFFF
 
@@ -36,14 +36,14 @@ def test_keys_of_all_lengths_hash_as_in_aiokafka() -> None:
         assert murmur2(key) == aiokafka_murmur2(key) & 0xFFFFFFFF, key
 
 
-def test_a_key_stays_where_it_is() -> None:
+def test_a_key_always_gets_the_same_partition() -> None:
     """The partition is the hash without its sign, modulo their number."""
     assert [partition_of(b"foobar", count) for count in (1, 2, 7, 100)] == [
         (-790332482 & 0x7FFFFFFF) % count for count in (1, 2, 7, 100)
     ]
 
 
-def test_topics_take_turns_of_their_own() -> None:
+def test_each_topic_has_its_own_round_robin() -> None:
     """Requests to another topic do not disturb the order; one request's records stay together."""
     chooser = Partitioner()
     seen = []
@@ -54,7 +54,7 @@ def test_topics_take_turns_of_their_own() -> None:
     assert seen == [(0, 0), (1, 1), (2, 2), (0, 0)]
 
 
-def test_turns_that_are_remembered_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_round_robin_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The topic that was used longest ago begins anew."""
     monkeypatch.setattr(partitioner, "PARTITIONER_TOPICS_MAX", 2)
     chooser = Partitioner()

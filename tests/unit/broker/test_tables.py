@@ -163,7 +163,7 @@ async def test_an_empty_table_gets_a_snapshot_too(store: LogStore) -> None:
     assert (await stored(store), await loaded(store)) == ([NO_ROWS], {})
 
 
-async def test_a_short_log_stays(store: LogStore) -> None:
+async def test_a_short_log_is_not_snapshotted(store: LogStore) -> None:
     """A log that is not several times as large as its table is left alone."""
     table = CounterTable(store)
     await table.write([Count(str(number), 1) for number in range(50)])
@@ -229,7 +229,9 @@ OVERVIEW = ["g", "classic", "Stable", "consumer", "range", 1, 3]
         (Transactions.end, "transactions.end", ["pay", [7, 0], True], [[7, 1]]),
     ],
 )
-def test_the_wire_format_of_released_calls_stays(method: Any, name: str, request_: list[Any], response: Any) -> None:
+def test_the_wire_format_of_released_calls_is_unchanged(
+    method: Any, name: str, request_: list[Any], response: Any
+) -> None:
     """A signature is a wire format, which the brokers of a cluster must share during a rolling upgrade."""
     procedure = method._rpc.procedure
     assert procedure.name == name

@@ -46,7 +46,7 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[tuple[Any, ...]]:
     return [(each.getMessage(), *(vars(each).get(name) for name in names)) for each in caplog.records]
 
 
-async def test_http(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_http_requests_are_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Changes are logged with their targets, refusals with their reasons; other failures are not changes."""
     async with http_stage(tmp_path, authentication="required", superusers=("alice",)) as http:
         for name in ("alice", "bob"):
@@ -73,7 +73,7 @@ async def test_http(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert not [secret for secret in (PASSWORD, "wrong-password", made.json()["token"]) if secret in shown]
 
 
-async def test_kafka(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_kafka_requests_are_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Changes are logged item by item, without those that failed or were only validated."""
     async with admin_session(tmp_path) as client:
         topic = {"name": "t", "num_partitions": 1, "replication_factor": 1, "assignments": (), "configs": ()}
@@ -169,7 +169,7 @@ async def test_access_rules(tmp_path: Path, caplog: pytest.LogCaptureFixture) ->
     ]
 
 
-async def test_text(caplog: pytest.LogCaptureFixture) -> None:
+async def test_text_commands_are_audited(caplog: pytest.LogCaptureFixture) -> None:
     """Commands that change something are logged when they are done; commands that only read are not."""
     session = await connect()
     await session.say(b"CREATE t\nTOPICS\nALTER t partitions=2\nDROP nothing\nPRODUCE made-by-a-message x\nDROP t\n")
@@ -181,7 +181,7 @@ async def test_text(caplog: pytest.LogCaptureFixture) -> None:
     ]
 
 
-async def test_deleting_oneself(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_deleting_your_own_user_is_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Users who delete themselves are named, although their sessions have ended before the line is written."""
     async with http_stage(tmp_path, authentication="required", superusers=("alice",)) as http:
         security = http.context.security
@@ -204,7 +204,7 @@ async def test_deleting_oneself(tmp_path: Path, caplog: pytest.LogCaptureFixture
     ]
 
 
-async def test_lines_that_may_not_be_stored(caplog: pytest.LogCaptureFixture) -> None:
+async def test_unauthorized_produce_lines_are_audited(caplog: pytest.LogCaptureFixture) -> None:
     """Each PRODUCE line without the right to write is a refusal."""
     security = required_security()
     session = await connect(security=security)
@@ -276,7 +276,7 @@ class Socket:
         assert '"produced"' in text
 
 
-async def test_topics_that_http_records_make(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_topics_auto_created_by_http_are_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Each call that stores records logs the topic that its first record creates, and nothing later."""
     lines_type = {"content-type": "application/x-ndjson"}
     async with http_stage(tmp_path) as http:
@@ -313,7 +313,7 @@ async def test_streams_and_their_topics(tmp_path: Path, caplog: pytest.LogCaptur
     ]
 
 
-async def test_topics_that_kafka_clients_ask_for(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_topics_auto_created_by_kafka_are_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Metadata and Produce log the topics that they create, and no existing ones."""
     async with admin_session(tmp_path) as client:
         topics = {"topics": ({"name": "asked"},), "allow_auto_topic_creation": True}
@@ -326,7 +326,7 @@ async def test_topics_that_kafka_clients_ask_for(tmp_path: Path, caplog: pytest.
     ]
 
 
-async def test_a_topic_that_another_client_made_first(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_only_the_creator_of_a_topic_is_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Of several clients that ask for a topic at the same time, one creates it, in every protocol."""
     async with admin_session(tmp_path) as client:
         broker, security = client.broker, client.context.security

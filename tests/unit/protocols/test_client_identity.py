@@ -24,7 +24,7 @@ SUBJECTS = [
 
 
 @pytest.mark.parametrize(("subject", "words"), SUBJECTS, ids=[words for _, words in SUBJECTS])
-def test_a_subject_is_written_by_rfc_4514(subject: object, words: str) -> None:
+def test_a_certificate_subject_follows_rfc_4514(subject: object, words: str) -> None:
     """The most specific part comes first, and no value can be mistaken for several parts."""
     assert distinguished_name(subject) == words
 
@@ -38,7 +38,7 @@ def test_a_subject_is_written_by_rfc_4514(subject: object, words: str) -> None:
         (None, "", "unknown"),
     ],
 )
-def test_a_client_is_named_though_it_has_gone(peername: object, address: str, words: str) -> None:
+def test_a_disconnected_client_still_has_a_name(peername: object, address: str, words: str) -> None:
     """By host and port while it is connected, else by the address that is known."""
     assert client_name(peername, address) == words
 
@@ -52,6 +52,6 @@ def test_a_client_is_named_though_it_has_gone(peername: object, address: str, wo
         (("192.0.2.1", 8080), "192.0.2.1"),
     ],
 )
-def test_clients_are_sent_to_where_they_came(sockname: object, host: str) -> None:
+def test_the_advertised_address_is_the_one_the_client_connected_to(sockname: object, host: str) -> None:
     """With `--host ::` a client of IPv4 gets an address of IPv4, which a certificate can name."""
     assert own_address(sockname) == (host, 8080)

@@ -50,7 +50,7 @@ FIRST_BYTES: list[tuple[bytes, WireProtocol | None]] = [
 
 
 @pytest.mark.parametrize(("prefix", "wire"), FIRST_BYTES, ids=[repr(prefix) for prefix, _ in FIRST_BYTES])
-def test_first_bytes(prefix: bytes, wire: WireProtocol | None) -> None:
+def test_the_first_bytes_decide_the_protocol(prefix: bytes, wire: WireProtocol | None) -> None:
     """TLS, Kafka and HTTP have known first bytes, and anything else is text, as soon as that is certain."""
     assert detect(prefix) is wire
 
@@ -64,7 +64,7 @@ def test_decided_within_the_prefix(data: bytes) -> None:
     assert len(verdicts) - len(decided) < PREFIX_SIZE_MAX
 
 
-def test_no_command_is_a_method() -> None:
+def test_no_text_command_is_an_http_method() -> None:
     """No text command is the beginning of an HTTP request, in upper or lower case."""
     for name in COMMANDS:
         assert detect(name + b" ") is WireProtocol.TEXT and detect(name.lower() + b"\n") is WireProtocol.TEXT
@@ -113,7 +113,7 @@ class Port:
         return self.made[-1]
 
 
-async def test_passed_on() -> None:
+async def test_the_connection_is_handed_to_its_protocol() -> None:
     """The protocol gets the transport and all bytes, however they were divided."""
     for pieces in ([b"PRODUCE t x\n"], [b"P", b"R", b"ODUCE t x\n"], [b"C", b"ONSUME t 0\n"]):
         port = Port()
@@ -139,7 +139,7 @@ async def test_every_wire_has_its_protocol() -> None:
         assert port.made[0].heard == ["made", first]
 
 
-async def test_too_little_is_text() -> None:
+async def test_an_undecidable_prefix_falls_back_to_text() -> None:
     """A client whose first bytes have not decided after ten seconds is a person with nc."""
     port = Port()
     port.time.advance(60)
@@ -188,7 +188,7 @@ async def test_http_is_told(caplog: pytest.LogCaptureFixture) -> None:
     assert port.transport.written.endswith(b"\r\n\r\n")
 
 
-async def test_who_is_refused_is_named_though_it_has_gone(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_refused_client_is_logged_after_it_disconnects(caplog: pytest.LogCaptureFixture) -> None:
     """By the address that it came from, since a socket that was reset no longer has a peer name."""
     caplog.set_level(logging.INFO)
     port = Port()
@@ -264,7 +264,7 @@ async def test_clients_with_tls_are_served_where_it_is_required() -> None:
     assert port.made[0].heard == ["made", b"\x00\x00\x00\x20"]
 
 
-async def test_eof_before_it_is_known() -> None:
+async def test_eof_before_the_protocol_is_known() -> None:
     """A client that closes early is treated as text if it has sent something, and dropped if not."""
     port = Port()
     assert port.detector.eof_received() is False
@@ -274,7 +274,7 @@ async def test_eof_before_it_is_known() -> None:
     assert port.made[0].heard == ["made", b"P", "eof"]
 
 
-async def test_lost_before_it_is_known() -> None:
+async def test_connection_lost_before_the_protocol_is_known() -> None:
     """A connection that is lost before any bytes arrive leaves no timer."""
     port = Port()
     port.detector.connection_lost(None)
@@ -282,7 +282,7 @@ async def test_lost_before_it_is_known() -> None:
     port.detector.close()
 
 
-async def test_closed_before_it_is_known() -> None:
+async def test_shutdown_before_the_protocol_is_known() -> None:
     """When the broker stops, clients that have sent nothing yet are disconnected."""
     port = Port()
     port.detector.close()

@@ -46,7 +46,7 @@ async def log_in(session: Session, name: bytes) -> Session:
     return session
 
 
-async def test_before_a_login_nothing_is_done(session: Session) -> None:
+async def test_commands_are_refused_before_login(session: Session) -> None:
     """Each line gets its answer, in order, and nothing is stored; HELP, PING and empty lines work as usual."""
     lines = (
         b"PRODUCE t a\nPRODUCE t b\nPING\nCONSUME t 0\nCONSUME t 5\nWRITE t 1\nx\n\nTOPICS\nDROP t\nFOLLOW t 0\nACLS\n"
@@ -74,7 +74,7 @@ async def test_a_password_is_the_rest_of_the_line(session: Session) -> None:
 
 
 @pytest.mark.parametrize("line", [b"AUTH root wrong horse", b"AUTH nobody correct horse", b"AUTH root correct horse "])
-async def test_wrong_words_get_one_answer(session: Session, line: bytes) -> None:
+async def test_all_wrong_credentials_get_the_same_error(session: Session, line: bytes) -> None:
     """The answer does not tell whether the user or the password is wrong; after three attempts it closes."""
     for _ in range(LOGIN_ATTEMPTS_MAX):
         assert not session.transport.closed
@@ -83,7 +83,7 @@ async def test_wrong_words_get_one_answer(session: Session, line: bytes) -> None
 
 
 @pytest.mark.parametrize("line", [b"AUTH", b"AUTH secret", b"PASSWORD secret", b"ADDUSER secret user"])
-async def test_a_line_that_is_cut_short_does_not_repeat_a_password(session: Session, line: bytes) -> None:
+async def test_the_error_for_a_truncated_line_does_not_echo_a_password(session: Session, line: bytes) -> None:
     """The last word of the line may be the password."""
     answer = await session.say(line + b"\n")
     assert answer.startswith(b"ERR MISSING_ARGUMENT")
@@ -100,7 +100,7 @@ async def test_a_client_that_does_not_log_in(session: Session) -> None:
     assert heard.count(b"PONG") < LOGIN_TIME_MAX_S
 
 
-async def test_users_are_made_shown_and_deleted(session: Session) -> None:
+async def test_users_are_created_listed_and_deleted(session: Session) -> None:
     """Superusers may do all of this; a deleted user's connection has to log in again."""
     root = await log_in(session, b"root")
     assert await ask(root, b"ADDUSER carol superuser staple battery") == b"OK\n"
@@ -126,7 +126,7 @@ async def test_a_certificate_is_not_the_user_of_its_name(session: Session) -> No
     assert await ask(session, b"TOKENS") == b"END 0\n"
 
 
-async def test_everybody_may_change_what_is_their_own(session: Session) -> None:
+async def test_users_may_change_their_own_credentials(session: Session) -> None:
     """Users may change their own password and tokens; for those of others they need a right."""
     alice = await log_in(session, b"alice")
     assert (await ask(alice, b"PASSWORD bob another horse")).startswith(b"ERR NOT_AUTHORIZED")

@@ -137,7 +137,7 @@ def test_plain_messages_are_found_as_needed() -> None:
 
 
 @pytest.mark.parametrize("format", list(Format))
-async def test_messages_come_back(format: Format) -> None:
+async def test_messages_round_trip(format: Format) -> None:
     """What is appended is read, in each format."""
     topic = await add_topic(await start_broker(), "t", format)
     append = append_of(topic, TopicPartition("t", 0), [b"one", b"", b"three"], 5)
@@ -166,7 +166,7 @@ def test_examples_are_commands() -> None:
         assert request is not None or parser.awaits_body
 
 
-def test_the_page_has_every_command() -> None:
+def test_the_docs_list_every_command() -> None:
     """docs/reference/text-protocol.md has each command's form, effect, answers and example."""
     page = PAGE.read_text(encoding="utf-8").replace("\\|", "|")
     for command in COMMANDS.values():
@@ -176,14 +176,14 @@ def test_the_page_has_every_command() -> None:
             assert answer in page, answer
 
 
-def test_the_page_has_every_right() -> None:
+def test_the_docs_list_every_right() -> None:
     """docs/reference/text-protocol.md lists the rights of each command as the table has them."""
     page = PAGE.read_text(encoding="utf-8").replace("\\|", "|")
     needed = dict(re.findall(r"^\| `([A-Z]+)\b.*` \| .* \| (.*) \|$", page, re.MULTILINE))
     assert needed == {command.name: command.rights.words for command in COMMANDS.values()}
 
 
-def test_the_page_has_every_code() -> None:
+def test_the_docs_list_every_error_code() -> None:
     """docs/reference/text-protocol.md explains each code once, and no other."""
     errors = PAGE.read_text(encoding="utf-8").partition("## Errors")[2]
     rows = re.findall(r"^\| (`[A-Z_]+`(?:, `[A-Z_]+`)*) \|", errors, re.MULTILINE)
@@ -191,13 +191,13 @@ def test_the_page_has_every_code() -> None:
     assert sorted(documented) == sorted({*answers.CODES.values(), *SENT_BEFORE_THE_PARSER})
 
 
-def test_the_page_has_the_limits() -> None:
+def test_the_docs_state_the_limits() -> None:
     """docs/reference/text-protocol.md has the numbers of the parser."""
     page = PAGE.read_text(encoding="utf-8")
     assert f"{COMMAND_LINE_SIZE_MAX:,} bytes" in page and f"{CONSUME_COUNT_MAX:,}" in page
 
 
-async def test_the_page_is_what_happens(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_documented_sessions_match_the_broker(monkeypatch: pytest.MonkeyPatch) -> None:
     """The conversations on the page, held in order with one broker, get the answers that it shows.
 
     There, `...` stands for any text.

@@ -37,7 +37,7 @@ async def test_produce_consume() -> None:
     assert await session.say(b"CONSUME items 25\n") == b"EOF\n"
 
 
-async def test_anything_else() -> None:
+async def test_an_unrecognized_line_gets_an_error() -> None:
     """Anything else is answered with ERR, a code and a reason, and the connection stays usable."""
     session = await connect()
     assert (await session.say(b"FETCH x\n")).startswith(b"ERR UNKNOWN_COMMAND ")
@@ -162,7 +162,7 @@ async def test_conversation(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", CONVERSATIONS)
-async def test_conversation_cold(name: str) -> None:
+async def test_conversation_with_a_cold_page_cache(name: str) -> None:
     """The answers are the same when every read has to wait."""
     session = await connect()
     session.broker.store.cold = True
@@ -294,7 +294,7 @@ async def _session_with_topics() -> Session:
 
 
 @pytest.mark.parametrize(("line", "code"), MISTAKES, ids=[repr(line[:30]) for line, _ in MISTAKES])
-async def test_mistake(line: bytes, code: bytes) -> None:
+async def test_an_invalid_request_gets_an_error(line: bytes, code: bytes) -> None:
     """Each mistake gets exactly one ERR line with its code, stores nothing, and the connection stays usable."""
     session = await _session_with_topics()
     answer = await session.say(line + b"PING\n")
@@ -406,7 +406,7 @@ async def test_first_message_creates_the_topic() -> None:
     assert await two.hear() == b"OK 0\nOK 5\n"
 
 
-async def test_topics_are_not_made_when_not_wanted() -> None:
+async def test_no_topic_is_created_if_auto_creation_is_off() -> None:
     """Without auto_create_topics, a PRODUCE to an unknown topic is refused."""
     session = Session(await start_broker(Config(auto_create_topics=False)))
     answers = await session.say(b"PRODUCE new a\nPRODUCE new b\nPING\n")
@@ -541,7 +541,7 @@ async def test_cursor_never_shows_what_was_trimmed() -> None:
     assert await session.say(b"CONSUME t 7\n") == b"MESSAGE 7 3 two\n"
 
 
-async def test_cursor_sees_what_comes_later() -> None:
+async def test_cursor_sees_new_messages() -> None:
     """A message after the decoded ones is found as soon as it is stored."""
     session = await connect()
     await session.say(b"PRODUCE t one\n")
@@ -668,7 +668,7 @@ async def test_eof_answers_everything() -> None:
 
 
 @pytest.mark.parametrize("rest", [b"PRODUCE t half", b"WRITE t 10\nhalf", b"WRITE t 4\nhalf", b"P"])
-async def test_eof_in_the_middle(rest: bytes) -> None:
+async def test_eof_within_a_request(rest: bytes) -> None:
     """An unfinished line or message is not executed, and the client gets an error before the connection closes."""
     session = await connect()
     await session.say(b"CREATE t\n")
@@ -705,7 +705,7 @@ async def test_eof_before_follow_begins() -> None:
     assert session.transport.closed
 
 
-async def test_lost_in_the_middle() -> None:
+async def test_connection_lost_within_a_request() -> None:
     """A lost connection leaves no task or timer, and requests that had not begun are not executed."""
     session = await connect()
     await session.say(b"CREATE t\n")
@@ -740,7 +740,7 @@ async def test_lost_while_reading(number: int) -> None:
     assert not session.transport.written
 
 
-async def test_drain_finishes_what_was_begun() -> None:
+async def test_drain_finishes_requests_in_progress() -> None:
     """Draining answers the appends in progress, accepts no more requests, and closes."""
     session = await connect()
     await session.say(b"CREATE t\n")

@@ -45,7 +45,7 @@ async def test_a_producer_faster_than_the_disk_is_not_read() -> None:
     assert session.transport.reading
 
 
-async def test_the_broker_without_room_is_not_sent_to() -> None:
+async def test_nothing_is_appended_under_backpressure() -> None:
     """While the broker has no room, nothing is appended and nothing is read; afterwards both resume."""
     session = await connect()
     await session.say(b"CREATE t\n")
@@ -99,7 +99,7 @@ async def test_a_client_that_does_not_read(line: bytes, most: int) -> None:
     "line",
     [b"PING\n", b"WHAT\n", b"\n", b"DESCRIBE wide\n", b"CONSUME t 0\nCONSUME wide 0\n", b"PRODUCE t/9 x\nPING\n"],
 )
-async def test_others_get_their_turn(line: bytes) -> None:
+async def test_a_busy_client_does_not_starve_others(line: bytes) -> None:
     """A chunk full of commands is answered in parts, with other clients in between; no command is skipped."""
     broker = await start_broker()
     await add_topic(broker, "t")
@@ -152,7 +152,7 @@ async def test_last_answers_unread() -> None:
     assert session.transport.aborted
 
 
-async def test_idle() -> None:
+async def test_an_idle_connection_is_closed() -> None:
     """A client that sends nothing for ten minutes gets an error and is disconnected; an active one is not."""
     session = await connect()
     for _ in range(4):
@@ -163,14 +163,14 @@ async def test_idle() -> None:
     assert session.transport.closed
 
 
-async def test_idle_never() -> None:
+async def test_the_idle_timeout_can_be_disabled() -> None:
     """An idle timeout of 0 means none."""
     session = await connect(config=replace(CONFIG, idle_timeout_ms=0))
     session.time.advance(100_000)
     assert await session.say(b"PING\n") == b"PONG\n"
 
 
-async def test_busy_is_not_idle() -> None:
+async def test_a_busy_connection_is_not_idle() -> None:
     """A client is not idle during a FOLLOW, or while the broker processes its requests."""
     session = await connect()
     await session.say(b"CREATE t\nFOLLOW t 0\n")
@@ -187,7 +187,7 @@ async def test_busy_is_not_idle() -> None:
 
 
 @pytest.mark.parametrize("begun", [b"WRITE t 10\n", b"WRITE t 10\n12345", b"PRODUCE t " + b"x" * 5000])
-async def test_the_rest_never_comes(begun: bytes) -> None:
+async def test_an_unfinished_request_times_out(begun: bytes) -> None:
     """The rest of a WRITE or of a long line has 30 seconds to arrive; then the client is disconnected with an error."""
     session = await connect()
     await session.say(begun)
@@ -198,7 +198,7 @@ async def test_the_rest_never_comes(begun: bytes) -> None:
     assert session.transport.closed and all(topic.internal for topic in session.broker.topics)
 
 
-async def test_drop_by_drop() -> None:
+async def test_a_trickling_request_times_out() -> None:
     """Sending the rest byte by byte does not extend the time; sending much does."""
     session = await connect()
     await session.say(b"WRITE t 1000000\n")
@@ -214,7 +214,7 @@ async def test_drop_by_drop() -> None:
     assert await session.say(b"x" * 40_000 + b"\n") == b"OK 0\n"
 
 
-async def test_many_messages_in_a_row_are_not_slow() -> None:
+async def test_consecutive_messages_do_not_time_out() -> None:
     """Each message has its own deadline, even if there is always an unfinished one."""
     session = await connect()
     await session.say(b"CREATE t\n")
@@ -226,7 +226,7 @@ async def test_many_messages_in_a_row_are_not_slow() -> None:
     assert (await session.hear()).count(b"OK ") == 60
 
 
-async def test_typing_slowly_is_not_slow() -> None:
+async def test_slow_typing_does_not_time_out() -> None:
     """A short unfinished line has no deadline, since someone may be typing."""
     session = await connect()
     await session.say(b"PI")
@@ -234,7 +234,7 @@ async def test_typing_slowly_is_not_slow() -> None:
     assert await session.say(b"NG\n") == b"PONG\n"
 
 
-async def test_waiting_for_us_is_not_slow() -> None:
+async def test_waiting_for_the_broker_does_not_time_out() -> None:
     """The deadline starts again for a client that could not send the rest because the broker was not reading."""
     session = await connect()
     session.broker.store.creating = asyncio.Event()
@@ -256,7 +256,7 @@ async def test_waiting_for_us_is_not_slow() -> None:
     assert await session.say(b"de\n") == b"OK 14\n"
 
 
-async def test_unavailable_goes_on() -> None:
+async def test_the_connection_survives_an_unavailable_error() -> None:
     """After an append of unknown outcome the connection goes on answering; the server decides when to stop."""
     session = await connect()
     await session.say(b"CREATE t\n")
@@ -291,7 +291,7 @@ async def test_a_waiting_follower_holds_no_messages() -> None:
     assert kept < 1 << 19, kept
 
 
-async def test_one_timer_a_connection() -> None:
+async def test_each_connection_has_one_timer() -> None:
     """A connection has one timer, however many requests it gets."""
     session = await connect()
     for _ in range(20):

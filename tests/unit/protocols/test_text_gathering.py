@@ -48,7 +48,7 @@ async def open_office(client_count: int, config: Config | None = None) -> Office
     return Office(broker, client_count)
 
 
-async def test_one_turn_is_one_append_a_partition() -> None:
+async def test_one_turn_makes_one_append_for_each_partition() -> None:
     """Messages of several clients go to the broker in one call, and each client gets the offset of its own."""
     office = await open_office(4)
     office.say(b"PRODUCE t a\n", b"PRODUCE t bb\n", b"PRODUCE u c\n", b"PRODUCE t/1 d\n")
@@ -75,7 +75,7 @@ async def test_names_of_the_same_partition() -> None:
     assert await stored(office.broker, T0) == b"\0\0\0\1a\0\0\0\1b\0\0\0\0"
 
 
-async def test_a_batch_topic() -> None:
+async def test_gathered_messages_become_one_batch() -> None:
     """The messages become records of one batch with successive offsets."""
     office = await open_office(2)
     await add_topic(office.broker, "b", Format.BATCH)
@@ -105,7 +105,7 @@ async def test_an_error_affects_one_client(line: bytes, code: bytes) -> None:
     assert refused.startswith(b"ERR " + code)
 
 
-async def test_refused_together() -> None:
+async def test_a_failed_append_fails_all_its_clients() -> None:
     """When an append fails, each client with a message in it gets the error, and can continue."""
     office = await open_office(2)
     office.broker.store.append_error = Throttled("too much waits")
@@ -125,7 +125,7 @@ async def test_one_append_does_not_grow_without_bound() -> None:
     assert office.broker.store.calls == [1, 1, 1]
 
 
-async def test_what_follows_waits_its_turn() -> None:
+async def test_later_lines_are_answered_after_a_gathered_one() -> None:
     """Later lines of a client, in whatever chunks, are stored and answered after its gathered message."""
     office = await open_office(1)
     office.broker.store.held = True
@@ -180,7 +180,7 @@ async def test_end_and_drain_wait_for_the_answer() -> None:
     await drained
 
 
-async def test_no_room() -> None:
+async def test_nothing_is_gathered_under_backpressure() -> None:
     """While the broker has no room, nothing is gathered: the message waits in its own connection."""
     office = await open_office(1)
     office.broker.store.full = asyncio.get_running_loop().create_future()
@@ -226,7 +226,7 @@ LINES = st.sampled_from(
 @given(
     lines=st.lists(LINES, min_size=1, max_size=12), cuts=st.sets(st.integers(0, 150), max_size=6), pauses=st.booleans()
 )
-def test_a_client_cannot_tell(lines: list[bytes], cuts: set[int], pauses: bool) -> None:
+def test_gathering_does_not_change_answers_or_logs(lines: list[bytes], cuts: set[int], pauses: bool) -> None:
     """Whether lines are sent singly, cut anywhere, or all at once, the answers and the logs are the same."""
     whole = b"".join(line + b"\n" for line in lines)
     marks = sorted({0, len(whole), *(cut for cut in cuts if cut < len(whole))})

@@ -31,7 +31,7 @@ async def heard(session: Session, size: int) -> bytes:
     return await session.hear()
 
 
-async def test_what_is_more_than_the_quota_waits() -> None:
+async def test_a_producer_over_its_quota_is_throttled() -> None:
     """A burst is stored and answered at once; the next messages wait, and the transport is not read."""
     session = await connect()
     clock = limited(session, produce=RATE)
@@ -47,7 +47,7 @@ async def test_what_is_more_than_the_quota_waits() -> None:
     assert session.transport.reading
 
 
-async def test_single_messages_count_as_well() -> None:
+async def test_single_messages_count_against_the_quota() -> None:
     """Single messages are not gathered with others if their user has a quota."""
     session = await connect()
     limited(session, produce=100)
@@ -58,7 +58,7 @@ async def test_single_messages_count_as_well() -> None:
     session.transport.lose()
 
 
-async def test_reading_goes_on_at_the_rate() -> None:
+async def test_reading_is_limited_to_the_fetch_quota() -> None:
     """A CONSUME of many messages pauses between them."""
     session = await connect()
     for _ in range(4):

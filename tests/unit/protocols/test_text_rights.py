@@ -105,7 +105,7 @@ async def test_a_command_needs_what_the_table_says(broker: AdminSession, name: s
     assert answer.startswith("ERR UNKNOWN_GROUP") if "0-0-1" in line else not answer.startswith("ERR")
 
 
-async def test_a_refusal_does_not_tell_what_exists(broker: AdminSession) -> None:
+async def test_a_refusal_does_not_reveal_what_exists(broker: AdminSession) -> None:
     """The answers for an existing and for an unknown topic differ only in the name."""
     client = Client(broker, "alice")
     for name in ("orders", "nowhere"):
@@ -116,7 +116,7 @@ async def test_a_refusal_does_not_tell_what_exists(broker: AdminSession) -> None
         ]
 
 
-async def test_the_limit_of_a_topic_does_not_tell_that_it_exists(broker: AdminSession) -> None:
+async def test_a_size_limit_does_not_reveal_that_a_topic_exists(broker: AdminSession) -> None:
     """A message that is larger than the topic takes is refused for the missing right, like any other."""
     await Client(broker, "root").say("CREATE small max.message.bytes=3\n")
     client = Client(broker, "alice")
@@ -125,7 +125,7 @@ async def test_the_limit_of_a_topic_does_not_tell_that_it_exists(broker: AdminSe
         assert answer.startswith(f"ERR NOT_AUTHORIZED User:alice may not write topic:{name}")
 
 
-async def test_lists_show_what_may_be_known(broker: AdminSession) -> None:
+async def test_lists_show_only_what_may_be_described(broker: AdminSession) -> None:
     """Lists omit topics and groups that the client may not describe, and a group's offsets in such topics."""
     root, client = Client(broker, "root"), Client(broker, "alice")
     await root.say("PRODUCE secret x\nCOMMIT billing secret 0\nCOMMIT hidden secret 0\n", 3)
@@ -168,7 +168,7 @@ async def test_a_run_of_lines_with_and_without_the_right(broker: AdminSession) -
     assert [line.split()[-1] for line in heard[:-1]] == ["one", "gathered"]
 
 
-async def test_a_follow_ends_with_the_right(broker: AdminSession) -> None:
+async def test_a_follow_ends_when_its_right_is_revoked(broker: AdminSession) -> None:
     """A waiting FOLLOW ends at once when the right is revoked, and does not send later messages."""
     client = Client(broker, "alice")
     await broker.allow("allow alice read topic:orders")
@@ -182,7 +182,7 @@ async def test_a_follow_ends_with_the_right(broker: AdminSession) -> None:
     assert await client.say("PING\n") == ["PONG"]
 
 
-async def test_a_follow_ends_with_its_user(broker: AdminSession) -> None:
+async def test_a_follow_ends_when_its_user_is_deleted(broker: AdminSession) -> None:
     """The client gets an error, since its login is no longer valid."""
     client = Client(broker, "carol")
     await broker.allow("allow carol read topic:orders")

@@ -28,7 +28,7 @@ def access_by(*texts: str, superuser: str = "root", name: str = "alice", default
     )
 
 
-def test_what_no_rule_says_is_denied() -> None:
+def test_access_is_denied_by_default() -> None:
     """Unless the broker is set to allow it: then whatever no rule is about is everybody's, and nothing else."""
     assert not access_by().may(Operation.READ, ResourceType.TOPIC, "a")
     lenient = access_by("allow bob read topic:a", default=True)
@@ -36,14 +36,14 @@ def test_what_no_rule_says_is_denied() -> None:
     assert not lenient.may(Operation.READ, ResourceType.TOPIC, "a")
 
 
-def test_superusers_may_everything() -> None:
+def test_superusers_have_every_right() -> None:
     """Even what is denied to all."""
     root = access_by("deny User:* all topic:*", name="root")
     assert root.may(Operation.DELETE, ResourceType.TOPIC, "a")
     assert root.may_somewhere(Operation.WRITE, ResourceType.TOPIC)
 
 
-def test_hosts_are_where_the_client_is() -> None:
+def test_host_rules_match_the_client_address() -> None:
     """A rule for another host allows nothing, and denies nothing."""
     access = access_by(
         "allow alice all topic:a 10.0.0.7", "allow alice all topic:b 10.0.0.8", "deny alice all topic:a ::1"
@@ -61,7 +61,7 @@ def test_hosts_are_where_the_client_is() -> None:
         (Operation.WRITE, ResourceType.TRANSACTIONAL_ID, "tx", TransactionalIdNotAuthorized),
     ],
 )
-def test_a_refusal_says_who_may_not_what(
+def test_a_refusal_names_principal_operation_and_resource(
     operation: Operation, kind: ResourceType, name: str, error: type[NotAuthorized]
 ) -> None:
     """With the command that would allow it, whose words are a rule."""
@@ -74,7 +74,7 @@ def test_a_refusal_says_who_may_not_what(
     ALL.require(operation, kind, name)
 
 
-def test_either_right_lets_make_a_topic() -> None:
+def test_create_on_the_topic_or_the_cluster_allows_creating_it() -> None:
     """That of the cluster, or that of the name."""
     assert access_by("allow alice create cluster").may_create("a")
     assert access_by("allow alice create topic:a").may_create("a")
@@ -82,7 +82,7 @@ def test_either_right_lets_make_a_topic() -> None:
         access_by("allow alice create topic:a").require_create("b")
 
 
-def test_lists_have_what_may_be_known() -> None:
+def test_lists_show_only_what_may_be_described() -> None:
     """Topics one by one; groups one by one, or all for who may describe the cluster."""
     access = access_by("allow alice read topic:a", "allow alice describe group:g")
     assert access.visible(["a", "b"]) == ["a"]
@@ -98,7 +98,7 @@ def test_operations_are_bits() -> None:
     assert ALL.operations(ResourceType.CLUSTER) == everything
 
 
-async def test_answers_follow_the_rules() -> None:
+async def test_cached_decisions_follow_rule_changes() -> None:
     """A rule that comes or goes counts from the next question on, and wakes who waits for the right to go."""
     rules, rule = AccessRules(), parse_rule("allow alice read topic:a")
     authorizer = Authorizer(rules, lambda _: False)
@@ -121,7 +121,7 @@ async def test_answers_follow_the_rules() -> None:
     assert not access.may(*asked)
 
 
-def test_kept_answers_are_bounded() -> None:
+def test_the_decision_cache_is_bounded() -> None:
     """A client that asks for ever new names costs no more memory than so many of them."""
     access = access_by()
     for number in range(10_100):

@@ -59,7 +59,7 @@ def any_rule(dice: random.Random) -> Rule:
 
 
 @pytest.mark.parametrize("seed", more_at_length(20, 60))
-def test_the_table_says_what_the_rules_say(seed: int) -> None:
+def test_the_lookup_table_agrees_with_the_rules(seed: int) -> None:
     """However rules come and go, the table answers every question as the rules read one after the other do."""
     dice = random.Random(seed)
     table, rules = AccessRules(), dict[Rule, None]()
@@ -94,7 +94,7 @@ def test_somewhere_is_where_a_name_can_be_found(seed: int) -> None:
     assert said == found, (seed, sorted(map(str, rules)))
 
 
-def test_a_denial_wins_over_all_that_allow() -> None:
+def test_deny_overrides_allow() -> None:
     """Whatever the order, the pattern and the principal of the rules."""
     table = AccessRules(map(parse_rule, ["allow alice all topic:*", "deny User:* write topic:au*"]))
     assert table.allows(ALICE, "h", Operation.WRITE, ResourceType.TOPIC, "audit") is False
@@ -102,7 +102,7 @@ def test_a_denial_wins_over_all_that_allow() -> None:
     assert table.allows(ALICE, "h", Operation.WRITE, ResourceType.TOPIC, "a") is True
 
 
-def test_to_deny_reading_is_not_to_deny_knowing_of_it() -> None:
+def test_denying_read_does_not_deny_describe() -> None:
     """Implications belong to what is allowed: denied is an operation by itself alone."""
     table = AccessRules(map(parse_rule, ["allow alice read topic:a", "deny alice read topic:a"]))
     assert table.allows(ALICE, "h", Operation.READ, ResourceType.TOPIC, "a") is False

@@ -52,7 +52,7 @@ def rules(draw: st.DrawFn) -> Rule:
 
 
 @given(rules())
-def test_a_rule_is_what_its_text_says(rule: Rule) -> None:
+def test_a_rule_round_trips_through_its_text(rule: Rule) -> None:
     """The text of a rule is one line of five words, and means that rule."""
     assert len(str(rule).split(" ")) == 5
     assert "\n" not in str(rule)
@@ -119,7 +119,7 @@ def test_rules_are_written_as_people_do(text: str, rule: Rule) -> None:
         (f"allow alice read group:{'a' * 250}", "1 to 249 characters"),
     ],
 )
-def test_what_would_never_match_is_refused(text: str, says: str) -> None:
+def test_a_rule_that_could_never_match_is_refused(text: str, says: str) -> None:
     """Wildcards inside of names, names that nothing can have, operations without meaning: refused in words."""
     with pytest.raises(InvalidRule) as refused:
         parse_rule(text)
@@ -127,7 +127,7 @@ def test_what_would_never_match_is_refused(text: str, says: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["2001:DB8::7", "2001:db8:0:0::7", "2001:db8::7%eth0", "::ffff:10.0.0.7"])
-def test_a_rule_holds_for_a_host_however_it_is_spelled(host: str) -> None:
+def test_a_rule_matches_any_spelling_of_its_host(host: str) -> None:
     """Clients are compared by one spelling of their address, and so are filters."""
     rule = parse_rule(f"deny alice read topic:a {host}")
     assert rule.host in {"2001:db8::7", "10.0.0.7"}

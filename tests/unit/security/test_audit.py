@@ -45,7 +45,7 @@ def facts(record: logging.LogRecord) -> dict[str, object]:
     return {name: vars(record)[name] for name in names if name in vars(record)}
 
 
-def test_a_change_says_who_from_where_and_what(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_change_logs_principal_address_and_target(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
     """One line, its facts as fields."""
     desk.audit.done(Client(Principal("alice")), "topic.create", "orders")
     (record,) = caplog.records
@@ -59,7 +59,7 @@ def test_a_change_says_who_from_where_and_what(desk: Desk, caplog: pytest.LogCap
     }
 
 
-def test_a_refused_login_names_whom_it_claimed_to_be(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_login_logs_the_claimed_user(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
     """The session itself is still nobody's."""
     desk.audit.refused(Client(), "login", "wrong name or password", claimed="bob")
     assert facts(caplog.records[0])["principal"] == "User:bob"
@@ -85,7 +85,7 @@ def test_the_refusals_of_one_request_are_one_line(desk: Desk, caplog: pytest.Log
     assert desk.metrics.refused == 300_000
 
 
-def test_after_a_flood_there_are_lines_again(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
+def test_logging_resumes_after_a_flood(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
     """So many a second for long; the next flood is summarised anew."""
     for _ in range(1000):
         desk.audit.refused(Client(), "login", "no")
@@ -106,7 +106,7 @@ def test_changes_are_never_left_out(desk: Desk, caplog: pytest.LogCaptureFixture
     assert sum(record.getMessage() == "topic.delete" for record in caplog.records) == 200
 
 
-def test_what_clients_made_up_stays_on_its_line(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
+def test_client_input_cannot_inject_log_lines(desk: Desk, caplog: pytest.LogCaptureFixture) -> None:
     """Line ends and endless names do not get into the log."""
     desk.audit.refused(Client(), "login", "no", claimed="x\n2026 topic.create" + "y" * 10_000)
     shown = str(facts(caplog.records[0])["principal"])

@@ -71,7 +71,7 @@ async def test_a_wrong_password_and_an_unknown_user_cost_the_same(stage: Stage) 
     assert stage.pauses == pytest.approx([LOGIN_FAILURE_TIME_S, LOGIN_FAILURE_TIME_S])
 
 
-async def test_a_longer_password_is_not_one_that_was_cut(stage: Stage) -> None:
+async def test_long_passwords_are_not_truncated(stage: Stage) -> None:
     """Only so many bytes are hashed, however many come."""
     longest = "x" * PASSWORD_SIZE_MAX
     await stage.security.users.set_password("alice", longest)
@@ -113,7 +113,7 @@ async def user_of(stage: Stage, text: str) -> str | None:
     return None if token is None else token.user
 
 
-async def test_tokens_say_whose_they_are(stage: Stage) -> None:
+async def test_a_token_identifies_its_user(stage: Stage) -> None:
     """And failing ones count against their address, but never keep a good one out."""
     text = await stage.security.tokens.create("alice", "ci")
     assert await user_of(stage, text) == "alice"
@@ -145,7 +145,7 @@ class Client:
 
 
 @pytest.mark.parametrize("mechanism", Mechanism)
-async def test_scram_proves_both_sides(stage: Stage, mechanism: Mechanism) -> None:
+async def test_scram_authenticates_both_sides(stage: Stage, mechanism: Mechanism) -> None:
     """By the right password, and by no other."""
     client = Client(stage.authenticator, mechanism, "alice", PASSWORD)
     await client.first()
@@ -169,7 +169,7 @@ async def test_scram_of_older_librdkafka(stage: Stage) -> None:
         assert (await client.final() is not None) == from_server
 
 
-async def test_scram_does_not_tell_who_is_there(stage: Stage) -> None:
+async def test_scram_does_not_reveal_which_users_exist(stage: Stage) -> None:
     """An unknown user gets a salt as well: the same one each time, also from the next process."""
 
     async def salt_of(user: str) -> list[str]:
@@ -183,7 +183,7 @@ async def test_scram_does_not_tell_who_is_there(stage: Stage) -> None:
     assert [part[:2] for part in await salt_of("alice")] == ["s=", "i="]
 
 
-async def test_a_scram_message_that_was_said_before_proves_nothing(stage: Stage) -> None:
+async def test_a_replayed_scram_message_is_refused(stage: Stage) -> None:
     """The server's nonce is new in each conversation."""
     honest = Client(stage.authenticator, Mechanism.SHA_256, "alice", PASSWORD)
     first = honest.scram.get_client_first().encode()
@@ -222,7 +222,7 @@ async def test_scram_messages_out_of_order_or_malformed_end_it(stage: Stage, mes
     assert stage.security.metrics.failures["scram"] == 1
 
 
-async def test_a_password_that_changes_during_scram_is_worth_nothing(stage: Stage) -> None:
+async def test_scram_fails_if_the_password_changes_meanwhile(stage: Stage) -> None:
     """What is proved is looked at as it is then; a user that is deleted meanwhile is not let in."""
     for change in (stage.security.users.set_password("alice", "another horse"), stage.security.users.delete("alice")):
         user = stage.security.users.get("alice")

@@ -10,14 +10,14 @@ from logmq.metrics import ThrottleMetrics
 from logmq.security.buckets import BURST_S, Bucket
 
 
-def test_a_seconds_worth_passes_at_once() -> None:
+def test_a_burst_of_one_second_is_not_delayed() -> None:
     """Who has been quiet may send a burst; what is beyond is waited for."""
     bucket = Bucket(100, HandClock(), ThrottleMetrics())
     assert bucket.spend(100) == 0
     assert bucket.spend(50) == 0.5
 
 
-def test_a_debt_is_paid_by_time() -> None:
+def test_the_delay_shrinks_as_time_passes() -> None:
     """What is owed shrinks by the rate, and no more than a burst is saved up."""
     clock = HandClock()
     bucket = Bucket(100, clock, ThrottleMetrics())
@@ -29,7 +29,7 @@ def test_a_debt_is_paid_by_time() -> None:
     assert bucket.spend(1) > 0
 
 
-def test_a_new_rate_holds_for_what_is_owed() -> None:
+def test_a_new_rate_applies_to_the_existing_debt() -> None:
     """A debt is not forgiven by a change; it is paid at the new rate."""
     clock = HandClock()
     bucket = Bucket(100, clock, ThrottleMetrics())

@@ -6,7 +6,7 @@ from logmq.security import quotas, rule_store, security, tokens, users
 from logmq.storage.engine import ENTRY_KINDS
 
 
-def test_every_kind_is_known_to_who_copies_a_store() -> None:
+def test_migration_knows_every_kind_of_entry() -> None:
     """The table of kinds has those that are kept, and no others."""
     kept = {
         queue_registry.KIND,

@@ -18,7 +18,7 @@ def failing(clock: Clock) -> Failures:
     return failures
 
 
-def test_an_address_may_fail_so_often_and_then_wait() -> None:
+def test_an_address_is_throttled_after_repeated_failures() -> None:
     """Whatever user it names; another address is not concerned, and time fills the bucket again."""
     clock = Clock()
     failures = failing(clock)
@@ -30,7 +30,7 @@ def test_an_address_may_fail_so_often_and_then_wait() -> None:
     assert not failures.allow("alice", "10.0.0.1")
 
 
-def test_a_user_cannot_be_tried_from_everywhere() -> None:
+def test_failures_for_one_user_are_limited_across_addresses() -> None:
     """Many addresses together have as many attempts as that; other users are not concerned."""
     failures = Failures(Clock())
     for number in range(LOGIN_FAILURES_OF_USER):
@@ -39,7 +39,7 @@ def test_a_user_cannot_be_tried_from_everywhere() -> None:
     assert failures.allow("bob", "10.1.0.1")
 
 
-def test_whoever_tries_passwords_keeps_nobody_out() -> None:
+def test_password_guessing_does_not_lock_others_out() -> None:
     """Where a user has logged in before only its own failures there count; they count, too."""
     failures = Failures(Clock())
     failures.succeeded("alice", "10.9.9.9")

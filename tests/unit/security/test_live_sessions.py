@@ -38,7 +38,7 @@ class Desk:
         look()
 
 
-def test_a_session_ends_when_it_no_longer_holds() -> None:
+def test_a_session_ends_when_its_login_is_no_longer_valid() -> None:
     """It alone; others of the same user stay."""
     desk, holding = Desk(), {"a": True, "b": True}
     first = desk.session("alice", Method.COOKIE, lambda: holding["a"])
@@ -51,7 +51,7 @@ def test_a_session_ends_when_it_no_longer_holds() -> None:
     assert first.method is None
 
 
-def test_it_is_looked_while_there_are_such() -> None:
+def test_the_timer_runs_only_while_there_are_sessions_to_check() -> None:
     """One timer for all of them, and none once they have gone, by themselves or by the look."""
     desk = Desk()
     desk.session("alice", Method.PASSWORD)

@@ -27,14 +27,14 @@ async def open_quotas(rows: EntriesInMemory, config: Config | None = None, clock
     return quotas
 
 
-async def test_without_quotas_everything_is_free() -> None:
+async def test_without_quotas_nothing_is_throttled() -> None:
     """No bucket is there to be asked."""
     rates = (await open_quotas(EntriesInMemory())).rates_of(ALICE)
     assert rates.produce is None
     assert rates.fetch is None
 
 
-async def test_the_nearest_quota_counts_for_each_rate() -> None:
+async def test_the_most_specific_quota_applies_to_each_rate() -> None:
     """The user's own, then the one for everybody, then the settings; each rate is looked for by itself."""
     quotas = await open_quotas(EntriesInMemory(), Config(produce_rate_max_bytes=1, fetch_rate_max_bytes=2))
     assert quotas.effective(ALICE) == Quota(1, 2)
@@ -43,7 +43,7 @@ async def test_the_nearest_quota_counts_for_each_rate() -> None:
     assert quotas.effective(BOB) == Quota(1, 20)
 
 
-async def test_a_change_holds_for_sessions_that_are_open() -> None:
+async def test_a_change_applies_to_open_sessions() -> None:
     """Buckets come, change and go in the rates that sessions have."""
     quotas = await open_quotas(EntriesInMemory())
     rates = quotas.rates_of(ALICE)
@@ -76,7 +76,7 @@ async def test_another_brokers_change_is_seen() -> None:
 
 
 @pytest.mark.parametrize("rate", [0, -1, QUOTA_RATE_MAX + 1])
-async def test_a_quota_of_nothing_is_refused_in_words(rate: int) -> None:
+async def test_a_zero_quota_is_refused_with_a_reason(rate: int) -> None:
     """Nothing could ever be done under it; nothing of the change is stored."""
     rows = EntriesInMemory()
     quotas = await open_quotas(rows)
@@ -85,7 +85,7 @@ async def test_a_quota_of_nothing_is_refused_in_words(rate: int) -> None:
     assert rows.kinds == {}
 
 
-async def test_who_hangs_up_still_owes() -> None:
+async def test_reconnecting_does_not_reset_the_debt() -> None:
     """A user cannot leave a debt behind by a new connection."""
     quotas = await open_quotas(EntriesInMemory(), Config(produce_rate_max_bytes=10))
     bucket = quotas.rates_of(ALICE).produce
@@ -97,7 +97,7 @@ async def test_who_hangs_up_still_owes() -> None:
     assert again.delay() == 9
 
 
-async def test_debts_are_remembered_of_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_remembered_debts_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond the limit those who owe nothing are forgotten, and nobody else."""
     monkeypatch.setattr(module, "QUOTA_USERS_MAX", 2)
     quotas = await open_quotas(EntriesInMemory(), Config(produce_rate_max_bytes=10))
@@ -111,14 +111,14 @@ async def test_debts_are_remembered_of_so_many(monkeypatch: pytest.MonkeyPatch) 
     assert kept.delay() > 0
 
 
-async def test_a_change_outlives_a_table_that_was_read_before_it() -> None:
+async def test_a_stale_reload_does_not_undo_a_change() -> None:
     """Whoever looks for changes of other brokers meanwhile does not take this one back."""
     quotas = await open_quotas(SlowEntries())
     await asyncio.gather(quotas.reload(), quotas.change({ALICE: {"produce": 100}}))
     assert quotas.own(ALICE) == Quota(100, None)
 
 
-async def test_two_changes_at_once_both_hold() -> None:
+async def test_concurrent_changes_are_both_kept() -> None:
     """Each of another rate of the same user."""
     rows = SlowEntries()
     quotas = await open_quotas(rows)

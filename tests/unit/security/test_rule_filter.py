@@ -38,12 +38,12 @@ RULES = [
         (RuleFilter(permission=Permission.DENY), [3]),
     ],
 )
-def test_a_filter_means_these(wanted: RuleFilter, numbers: list[int]) -> None:
+def test_a_filter_matches_the_expected_rules(wanted: RuleFilter, numbers: list[int]) -> None:
     """By name as it stands, by the names that a rule holds for, by any of the other parts."""
     assert [number for number, rule in enumerate(RULES) if wanted.matches(rule)] == numbers
 
 
-def test_a_rule_can_be_meant_exactly() -> None:
+def test_a_filter_can_match_exactly_one_rule() -> None:
     """The filter of a rule lets it through and nothing else."""
     for rule in RULES:
         assert [each for each in RULES if exactly(rule).matches(each)] == [rule]

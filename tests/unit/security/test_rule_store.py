@@ -50,7 +50,7 @@ async def opened(meta: KeptEntries) -> tuple[RuleStore, AccessRules]:
     return store, table
 
 
-async def test_rules_are_there_after_a_start() -> None:
+async def test_rules_survive_a_restart() -> None:
     """What was added is found again by who opens the store anew, and what was removed is not."""
     meta = KeptEntries()
     store, _ = await opened(meta)
@@ -62,7 +62,7 @@ async def test_rules_are_there_after_a_start() -> None:
     assert set((await opened(meta))[1]) == {WRITE}
 
 
-async def test_a_rule_that_could_not_be_kept_does_not_hold() -> None:
+async def test_a_rule_that_was_not_stored_is_not_enforced() -> None:
     """The table never says what a start would not say."""
     meta = KeptEntries()
     store, table = await opened(meta)
@@ -75,7 +75,7 @@ async def test_a_rule_that_could_not_be_kept_does_not_hold() -> None:
     assert set(table) == {WRITE}
 
 
-async def test_changes_at_the_same_time_come_one_by_one() -> None:
+async def test_concurrent_changes_are_serialized() -> None:
     """A rule that is added and removed at the same time ends in the table as it ends in the store."""
     meta = KeptEntries()
     store, table = await opened(meta)
@@ -83,7 +83,7 @@ async def test_changes_at_the_same_time_come_one_by_one() -> None:
     assert set(map(str, table)) == set(meta.kept)
 
 
-async def test_many_changes_go_in_steps() -> None:
+async def test_many_changes_are_stored_in_batches() -> None:
     """No transaction is larger than etcd takes, and there is an end to rules."""
     meta = KeptEntries()
     store, table = await opened(meta)
@@ -96,7 +96,7 @@ async def test_many_changes_go_in_steps() -> None:
     assert not len(table)
 
 
-async def test_other_brokers_changes_are_taken_over() -> None:
+async def test_changes_by_other_brokers_are_loaded() -> None:
     """A reload makes of the table what is kept, and wakes who waits for a change only if there is one."""
     meta = KeptEntries()
     store, table = await opened(meta)

@@ -36,7 +36,7 @@ async def with_alice(clock: Clock) -> Security:
     return security
 
 
-async def test_a_token_is_known_and_not_kept() -> None:
+async def test_a_token_is_recognized_but_not_stored() -> None:
     """It has 256 random bits, is found by its text alone, and what is kept of it is a hash."""
     security = await with_alice(Clock())
     text = await security.tokens.create("alice", "ci")
@@ -51,7 +51,7 @@ async def test_a_token_is_known_and_not_kept() -> None:
         assert security.tokens.find(wrong) is None
 
 
-async def test_a_token_ends_with_its_time_its_revocation_and_its_user() -> None:
+async def test_a_token_ends_on_expiry_revocation_or_user_deletion() -> None:
     """And a user who gets the name later does not get the tokens."""
     clock = Clock()
     security = await with_alice(clock)
@@ -71,7 +71,7 @@ async def test_a_token_ends_with_its_time_its_revocation_and_its_user() -> None:
     assert security.tokens.find(await security.tokens.create("alice", "long")) is not None
 
 
-async def test_what_cannot_be_says_why() -> None:
+async def test_invalid_requests_are_refused_with_a_reason() -> None:
     """Unknown users and tokens, names that are taken or none, too many."""
     security = await with_alice(Clock())
     tokens = security.tokens
@@ -92,7 +92,7 @@ async def test_what_cannot_be_says_why() -> None:
     assert tokens._by_hash == tokens._by_key == {}
 
 
-async def test_a_revoked_token_does_not_come_back_by_what_was_read_before() -> None:
+async def test_a_stale_reload_does_not_restore_a_revoked_token() -> None:
     """Whoever looks for changes of other brokers meanwhile does not take this one back."""
     clock = Clock()
     tokens = Tokens(cast(Meta, SlowEntries()), clock, (await with_alice(clock)).users)

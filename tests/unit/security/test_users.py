@@ -28,7 +28,7 @@ async def users_over(meta: EntriesInMemory, clock: Clock = SYSTEM_CLOCK, gone: l
     return users
 
 
-async def test_a_user_is_there_after_a_restart_and_its_password_is_not() -> None:
+async def test_a_user_survives_a_restart_without_its_password_being_stored() -> None:
     """Another process knows it, with both mechanisms; nothing that is kept holds the password."""
     meta = EntriesInMemory()
     await (await users_over(meta)).add("alice", PASSWORD, superuser=True)
@@ -44,7 +44,7 @@ async def test_a_user_is_there_after_a_restart_and_its_password_is_not() -> None
 
 
 @pytest.mark.parametrize("name", ["", "a b", "a:b", "a;b", "CN=alice", "a" * 129, "ä", "anonymous", "a/b", "a\n"])
-async def test_names_that_could_be_taken_for_others_are_refused(name: str) -> None:
+async def test_ambiguous_names_are_refused(name: str) -> None:
     """No user is called like a certificate's subject, or like those without a name."""
     users = await users_over(EntriesInMemory())
     with pytest.raises(InvalidUserName):
@@ -52,7 +52,7 @@ async def test_names_that_could_be_taken_for_others_are_refused(name: str) -> No
 
 
 @pytest.mark.parametrize("password", ["", "1234567", "a" * (PASSWORD_SIZE_MAX + 1), "a password\n", "with\0nul0"])
-async def test_a_bad_password_is_refused_and_not_repeated(password: str) -> None:
+async def test_an_invalid_password_is_refused_and_not_echoed(password: str) -> None:
     """The reason does not hold it: reasons are shown and logged."""
     users = await users_over(EntriesInMemory())
     with pytest.raises(InvalidPassword) as refused:
@@ -60,7 +60,7 @@ async def test_a_bad_password_is_refused_and_not_repeated(password: str) -> None
     assert not password or password not in str(refused.value)
 
 
-async def test_a_user_is_made_once_and_deleted_once() -> None:
+async def test_adding_or_deleting_a_user_twice_fails() -> None:
     """The second time says why not; whoever listens is told of the end."""
     gone: list[str] = []
     users = await users_over(EntriesInMemory(), gone=gone)
@@ -75,7 +75,7 @@ async def test_a_user_is_made_once_and_deleted_once() -> None:
         await users.set_password("alice", PASSWORD)
 
 
-async def test_a_new_user_of_the_same_name_is_another_one() -> None:
+async def test_a_recreated_user_is_a_different_user() -> None:
     """Its predecessor's sessions end, even if no broker but the one that was asked saw the time in between."""
     meta, clock = EntriesInMemory(), SetClock()
     gone: list[str] = []
@@ -92,7 +92,7 @@ async def test_a_new_user_of_the_same_name_is_another_one() -> None:
     assert gone == ["bob"]
 
 
-async def test_what_another_broker_changed_is_taken_over() -> None:
+async def test_changes_by_other_brokers_are_loaded() -> None:
     """Users that are gone are told of, new ones are there, and one that has not changed stays the same object."""
     meta, gone = EntriesInMemory(), list[str]()
     here, there = await users_over(meta), await users_over(meta, gone=gone)
@@ -109,7 +109,7 @@ async def test_what_another_broker_changed_is_taken_over() -> None:
     assert there.get("alice") == here.get("alice") != before
 
 
-async def test_credentials_come_and_go_one_by_one() -> None:
+async def test_credentials_are_added_and_removed_individually() -> None:
     """As Kafka's clients change them: the first one makes the user, the last one takes it away."""
     users = await users_over(EntriesInMemory())
     one, other = (Credential.of_password(mechanism, PASSWORD) for mechanism in Mechanism)
@@ -126,7 +126,7 @@ async def test_credentials_come_and_go_one_by_one() -> None:
     assert users.get("alice") is None
 
 
-async def test_a_user_who_was_deleted_does_not_come_back_by_what_was_read_before() -> None:
+async def test_a_stale_reload_does_not_restore_a_deleted_user() -> None:
     """Whoever looks for changes of other brokers meanwhile does not take this one back."""
     users = Users(cast(Meta, SlowEntries()), SYSTEM_CLOCK, Hashing())
     await users.add("alice", PASSWORD)

@@ -35,7 +35,7 @@ async def test_a_leader_that_refuses_the_outcome_is_asked_again(tmp_path: Path, 
         assert second.groups.offsets_of("billing") == {ORDERS: StoredOffset(7, 0)}
 
 
-def test_each_batch_of_a_unit_continues_the_sequence_of_the_last() -> None:
+def test_the_batches_of_an_atomic_write_have_consecutive_sequences() -> None:
     """All of them belong to the transaction after the producer's last decision."""
     one, two = records(ORDERS, b"a", b"b").data, records(ORDERS, b"c", b"d", b"e").data
     parts = parts_of(Append(ORDERS, one + two, (0, len(one)), (0, 2), 5, 0), ProducerIdentity(7, 0), 3)

@@ -113,7 +113,7 @@ def hold_one(network: Network, name: str) -> asyncio.Event:
 
 
 @pytest.mark.parametrize("asked", [0, 1])
-async def test_a_unit_over_several_leaders_counts_as_a_whole(tmp_path: Path, asked: int) -> None:
+async def test_a_write_across_leaders_is_atomic(tmp_path: Path, asked: int) -> None:
     """Records of two leaders and the offset of a third partition, whichever broker was asked."""
     async with cluster(tmp_path) as (_, store, members):
         offsets = {"billing": {ORDERS: StoredOffset(7, 0)}}
@@ -124,7 +124,7 @@ async def test_a_unit_over_several_leaders_counts_as_a_whole(tmp_path: Path, ask
         assert [store.bounds(one).last_stable_offset for one in (ORDERS, AUDIT)] == [3, 2]
 
 
-async def test_nothing_of_a_unit_stays_when_a_part_fails(tmp_path: Path) -> None:
+async def test_an_atomic_write_stores_nothing_if_a_part_fails(tmp_path: Path) -> None:
     """Here the group has a member, which only shows after the records were stored."""
     async with cluster(tmp_path) as (_, store, members):
         from tests.unit.broker.groups.test_groups import joining  # noqa: PLC0415

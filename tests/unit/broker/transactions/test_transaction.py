@@ -34,7 +34,7 @@ def test_a_transaction_from_its_begin_to_its_end() -> None:
     assert (done.phase, done.partitions, done.groups, done.began_ms) == (Phase.COMPLETE_COMMIT, set(), set(), -1)
 
 
-def test_only_the_request_before_counts_as_repeated() -> None:
+def test_only_the_latest_request_can_be_retried() -> None:
     """Not one of a producer whose transactional id another has taken."""
     ongoing = joined(FRESH, [ORDERS], (), 2)
     ended = completed(prepared(ongoing, 3, 1, commit=True, raises_epoch=True), 4)
@@ -60,7 +60,7 @@ def test_when_the_epochs_are_used_up_the_producer_gets_a_new_id() -> None:
             row.check_producer(7, EPOCH_MAX - 1)
 
 
-def test_requests_of_others_are_refused() -> None:
+def test_requests_of_other_producers_are_refused() -> None:
     """By the producer's id and its epoch, whether that is older or newer."""
     FRESH.check_producer(7, 0)
     with pytest.raises(UnknownProducer):

@@ -54,7 +54,7 @@ class Url(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Url:
-        """Raises: ValueError, whose message never has the password."""
+        """Parse a broker URL. Raises: ValueError, whose message never contains the password."""
         if (match := _URL.fullmatch(text)) is None:
             raise ValueError(
                 "invalid LogMQ URL: expected logmq://[user:password@]host:port[/namespace], with any special"

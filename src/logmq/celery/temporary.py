@@ -208,7 +208,7 @@ class TemporaryQueue:
 
 
 class TemporaryQueues(dict[str, TemporaryQueue]):
-    """Those of a process by name. They are shared because Celery may declare one on one connection and use another."""
+    """The temporary queues of a process, by name. Celery may declare one on one connection and use it on another."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
@@ -230,7 +230,7 @@ class Broadcasts(dict[str, TemporaryQueue]):
         self._namespace = namespace
 
     def declare(self, name: str) -> TemporaryQueue:
-        """That of this queue, which is new if there was none."""
+        """Return the broadcast part of a queue, and create it if there is none."""
         return self.setdefault(name, TemporaryQueue(self._namespace))
 
     def for_consumer(self, name: str) -> TemporaryQueue | None:

@@ -13,7 +13,7 @@ from weakref import WeakSet
 
 
 class Closing(Protocol):
-    """What has to be closed."""
+    """An object that has to be closed when the process ends."""
 
     def close(self) -> None:
         """Close it; closing twice is fine."""

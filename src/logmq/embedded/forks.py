@@ -21,7 +21,7 @@ _ANY_HOST = ("0.0.0.0", "::")
 
 
 class Held(NamedTuple):
-    """What the brokers of this process hold."""
+    """The resources of this process's brokers, which a forked child has to release."""
 
     files: Collection[tuple[int, int]]
     """The device and inode of each file or directory."""

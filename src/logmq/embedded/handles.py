@@ -30,7 +30,7 @@ class OwnClients:
     """The clients of the program that a broker is part of. They connect when they are first used."""
 
     def __init__(self, started: Started, now_ms: Callable[[], int]) -> None:
-        """Raises: InvalidConfig: the broker admits only clients with a login."""
+        """Raises: InvalidConfig, if the broker requires a login."""
         if started.config.authentication == "required":
             raise InvalidConfig(
                 "this broker requires a login, which its own topic handles do not have:"

@@ -50,7 +50,7 @@ class BrokerClosed(LogMQError):
 
 
 class ProgramHost:
-    """`Host`: a program whose signals, output and limits the broker leaves alone."""
+    """The `Host` of a broker inside a program, whose signals, output and limits it leaves alone."""
 
     expects_clients = False
 
@@ -154,7 +154,7 @@ class BrokerThread:
 
     @cached_property
     def direct(self) -> Direct:
-        """What does not append; programs that only do never load it."""
+        """The calls that read and administer. They are imported on first use, since many programs only append."""
         from logmq.embedded.direct import Direct  # noqa: PLC0415
 
         return Direct(self.started.broker)

@@ -13,7 +13,7 @@ from logmq.storage.engine import Append, Appending, Chunk, LogStore
 
 
 class Faults:
-    """What goes wrong now. Belongs to the broker's event loop."""
+    """The faults that are currently injected. Used only on the broker's event loop."""
 
     def __init__(self) -> None:
         self.refusals = 0

@@ -19,7 +19,7 @@ import logmq
 
 pytestmark = pytest.mark.long
 
-del test_the_twins_have_the_same_calls  # noqa: F821 - it needs no broker
+del test_blocking_and_async_classes_have_the_same_methods  # noqa: F821 - it needs no broker
 
 _FLAGS = ("--consumer-heartbeat-interval-ms=100ms",)
 

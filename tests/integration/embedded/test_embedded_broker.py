@@ -19,7 +19,7 @@ from logmq.client import Client
 from logmq.errors import DirectoryInUse, InvalidConfig, KeyMissing, MessageTooLarge, UnknownPartition, UnknownTopic
 
 
-def test_clients_and_the_program_share_it() -> None:
+def test_clients_and_the_program_see_the_same_messages() -> None:
     """What a Kafka client stores is read directly, and the other way round."""
     with logmq.Broker() as broker:
         producer = Producer({"bootstrap.servers": broker.address})
@@ -114,7 +114,7 @@ def test_a_list_is_stored_as_a_whole_or_not_at_all() -> None:
             broker.append("compacted", "f")
 
 
-def test_nothing_stays_without_a_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_broker_without_a_path_leaves_no_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Its files are gone when it is closed, or when the program ends."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     with logmq.Broker() as broker:
@@ -123,7 +123,7 @@ def test_nothing_stays_without_a_path(monkeypatch: pytest.MonkeyPatch, tmp_path:
     assert not list(tmp_path.iterdir())
 
 
-def test_a_follower_sees_what_comes_and_ends_with_the_broker() -> None:
+def test_follow_yields_new_messages_until_the_broker_closes() -> None:
     """It waits for messages, and `close` is no error for it."""
     with logmq.Broker() as broker:
         broker.append("orders", "old")
@@ -155,7 +155,7 @@ def test_a_broker_that_cannot_be_used_says_why() -> None:
         logmq.Broker(partitions_count=3)
 
 
-async def test_it_works_beside_an_event_loop() -> None:
+async def test_the_broker_works_inside_an_event_loop() -> None:
     """Start and end do not block it."""
     async with logmq.Broker() as broker, logmq.client.connect(broker.address) as client:
         assert await client.produce("orders", b"one") == 0

@@ -36,7 +36,7 @@ def test_a_refused_message_can_be_sent_again(logmq_own_broker: Broker) -> None:
     assert [message.payload for message in logmq_own_broker.read("orders")] == [b"two", b"three"]
 
 
-def test_a_full_disk_keeps_what_is_there(logmq_own_broker: Broker) -> None:
+def test_a_full_disk_keeps_the_stored_messages(logmq_own_broker: Broker) -> None:
     """Until there is room again."""
     logmq_own_broker.append("orders", "one")
     logmq_own_broker.fill()
@@ -47,7 +47,7 @@ def test_a_full_disk_keeps_what_is_there(logmq_own_broker: Broker) -> None:
     assert logmq_own_broker.append("orders", "two")
 
 
-def test_answers_come_late_and_connections_break(logmq_own_broker: Broker) -> None:
+def test_responses_can_be_delayed_and_connections_cut(logmq_own_broker: Broker) -> None:
     """As on a bad network."""
     with Client(logmq_own_broker.address) as client:
         client.produce("orders", "one")
@@ -70,7 +70,7 @@ def test_a_restart_keeps_everything(logmq_own_broker: Broker) -> None:
     assert [message.payload for message in logmq_own_broker.read("orders")] == [b"one"]
 
 
-def test_time_passes_at_once(logmq_own_broker: Broker) -> None:
+def test_move_time_does_not_wait(logmq_own_broker: Broker) -> None:
     """An abandoned transaction is aborted when its timeout has passed."""
     logmq_own_broker.create_topic("orders", 1)
     servers = {"bootstrap.servers": logmq_own_broker.address}

@@ -219,7 +219,7 @@ def test_a_child_of_multiprocessing_closes_its_own_broker(program: Program) -> N
 # -- start and end -----------------------------------------------------------------------------------------------------
 
 
-def test_it_outlives_the_main_thread(program: Program, tmp_path: Path) -> None:
+def test_the_broker_outlives_the_main_thread(program: Program, tmp_path: Path) -> None:
     """Threads and `atexit` handlers can use it, whenever they were registered. Then it stops cleanly."""
     assert program("""
         import atexit, threading, urllib.request, logmq
@@ -236,7 +236,7 @@ def test_it_outlives_the_main_thread(program: Program, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="these versions start no threads then")
-def test_it_can_start_after_the_main_thread_has_returned(program: Program) -> None:
+def test_the_broker_can_start_after_the_main_thread_has_returned(program: Program) -> None:
     """A script may do nothing but start its threads."""
     assert program("""
         import threading, logmq
@@ -283,7 +283,7 @@ def test_ctrl_c_during_the_start_is_raised(program: Program) -> None:
 
 @pytest.mark.parametrize("before", ["", "import logmq; logmq.Broker"], ids=["patched first", "imported first"])
 @pytest.mark.skipif(sys.platform == "linux" and not hasattr(socket, "AF_ALG"), reason="gevent fails on imitated macOS")
-def test_it_works_under_gevent(program: Program, before: str) -> None:
+def test_the_broker_works_under_gevent(program: Program, before: str) -> None:
     """Two brokers at once, whose loops the program does not see, and of which a forked child runs nothing."""
     assert program(f"""
         import warnings; warnings.simplefilter("ignore")  # gevent warns if ssl was imported before it
@@ -345,7 +345,7 @@ def test_a_frozen_date_does_not_reach_the_broker(tool: str) -> None:
         assert next(broker.read("dated")).timestamp_ms == records["records"][0]["timestamp_ms"]
 
 
-def test_it_can_be_loaded_while_time_is_frozen(program: Program) -> None:
+def test_the_broker_can_be_imported_while_time_is_frozen(program: Program) -> None:
     """Its modules then get freezegun's classes and functions. A group's member stays although years seem to pass."""
     assert program("""
         import json, urllib.request, freezegun

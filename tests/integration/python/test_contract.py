@@ -152,7 +152,7 @@ def test_a_failure_says_which_messages_were_stored(log, name) -> None:
     assert pickle.loads(pickle.dumps(raised.value)).stored == set(range(700))
 
 
-def test_a_failed_buffer_takes_no_more(log, name) -> None:
+def test_a_failed_buffer_accepts_no_more_messages(log, name) -> None:
     log.create_topic(name, 1)
     buffer = log.topic(name).buffered()
     buffer.send(b"stored")
@@ -211,7 +211,7 @@ def test_wrong_arguments_raise_and_store_nothing(log, name) -> None:
     assert values(raw.read()) == []
 
 
-def test_errors_are_one_tree(log, name) -> None:
+def test_all_errors_derive_from_logmq_error(log, name) -> None:
     """Each is a `LogMQError` of the broker's own class."""
     log.create_topic(name, 1)
     topic = log.topic(name)
@@ -238,7 +238,7 @@ def test_errors_are_one_tree(log, name) -> None:
 # -- reading -----------------------------------------------------------------------------------------------------------
 
 
-def test_read_has_all_partitions_up_to_the_end_at_the_call(log, name) -> None:
+def test_read_returns_what_all_partitions_had_when_it_was_called(log, name) -> None:
     topic = numbers(log, name, 9, partitions=3)
     messages = topic.read()
     topic.send(9, partition=2)
@@ -259,7 +259,7 @@ def test_positions(log, name) -> None:
     assert values(topic.read(start=now)) == values(topic.read(start="latest")) == []
 
 
-def test_latest_is_the_end_at_the_call(log, name) -> None:
+def test_latest_means_the_end_at_the_time_of_the_call(log, name) -> None:
     """A message that is sent before the first `next` is not missed."""
     topic = numbers(log, name, 3)
     messages = topic.subscribe(start="latest", timeout=0)
@@ -404,7 +404,7 @@ def test_members_share_partitions_and_a_rebalance_repeats_nothing(log, name) -> 
 # -- transactions ------------------------------------------------------------------------------------------------------
 
 
-def test_a_transaction_counts_as_a_whole(log, name) -> None:
+def test_a_transaction_is_atomic(log, name) -> None:
     """Not at all if its block raises, or if the broker refuses one message after storing another."""
     first, second = numbers(log, name, 0, partitions=2), log.topic(f"{name}-second")
     with pytest.raises(ZeroDivisionError), log.transaction() as transaction:
@@ -455,7 +455,7 @@ def test_a_loop_with_transactions_processes_each_message_once(log, name) -> None
 
 
 @pytest.mark.parametrize("cause", ["the broker", "the block", "a database"])
-def test_a_transaction_that_no_message_has_failed_is_repeated(broker, log, name, cause) -> None:
+def test_a_failure_that_no_message_has_caused_redelivers_the_message(broker, log, name, cause) -> None:
     """The loop catches the error and goes on, and gets the same message until the cause is fixed."""
     source, target, seen = numbers(log, name, 2), log.topic(f"{name}-plain"), []
     plain_topic(broker, log, target.name, b"old")
@@ -552,7 +552,7 @@ def test_groups_are_administered(log, name) -> None:
 @pytest.mark.parametrize(
     "kind", ["Log", "Client", "Topic", "Buffer", "Subscription", "Transaction", "Job", "Jobs", "Worker", "Queue"]
 )
-def test_the_twins_have_the_same_calls(kind) -> None:
+def test_blocking_and_async_classes_have_the_same_methods(kind) -> None:
     """With the same parameters and defaults."""
 
     def calls(of: type) -> dict[str, list]:

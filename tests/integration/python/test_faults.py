@@ -150,7 +150,7 @@ def test_the_next_address_is_tried(broker: logmq.Broker, name: str) -> None:
         assert log.topic(name).send(b"one") == (0, 0)
 
 
-def test_an_outage_is_not_idleness(tmp_path: Path) -> None:
+def test_an_outage_does_not_count_towards_the_idle_timeout(tmp_path: Path) -> None:
     """A subscription with a `timeout` raises instead of ending as if it had read everything, and can then go on."""
     with Broker(tmp_path) as first:
         first.topic("orders").send(b"one")
@@ -185,7 +185,9 @@ def test_a_slow_handler_stays_a_member(faulty: Broker, name: str) -> None:
         assert faulty.describe_group(name).members == members
 
 
-def test_waiting_for_partitions_is_not_idleness(faulty: Broker, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_partitions_does_not_count_towards_the_idle_timeout(
+    faulty: Broker, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The loop gets the partition when its owner has gone. If the owner stays, the loop ends after a while."""
     topic = faulty.topic(name)
     topic.send(b"one")

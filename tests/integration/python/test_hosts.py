@@ -301,7 +301,7 @@ def test_a_broker_is_its_own_client_with_tls_but_has_no_login(tmp_path: Path) ->
         broker.topic("orders").send(b"one")
 
 
-def test_imports_are_light() -> None:
+def test_client_and_broker_do_not_import_each_other() -> None:
     """`import logmq` loads nothing, a broker does not load the client, and a client loads no broker."""
     text = """
         import sys, logmq

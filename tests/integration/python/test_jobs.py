@@ -96,7 +96,7 @@ def test_an_interruption_gives_the_job_back_at_once(log: Any, name: str, interru
     assert job.attempt == attempt
 
 
-def test_outcomes_by_hand(log: Any, name: str) -> None:
+def test_jobs_can_be_acknowledged_explicitly(log: Any, name: str) -> None:
     topic, queue = filled(log, name, b"done", b"retry", b"reject", b"release")
     done, retry, reject, release = topic.jobs(name, timeout=0)
     assert counts(queue) == (0, 0, 4, 0)

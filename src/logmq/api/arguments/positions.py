@@ -73,7 +73,7 @@ class ReadRange(NamedTuple):
 
 
 async def extent_of(cluster: ClusterClient, topic: str, partition: int | None) -> ReadRange:
-    """That of one partition or all. Raises: UnknownTopic, UnknownPartition, TimedOut."""
+    """The start and end offsets of one partition, or of all. Raises: UnknownTopic, UnknownPartition, TimedOut."""
     layout = await cluster.retry(f"look up topic {topic}").run(partial(cluster.layout, topic))
     if partition is not None and partition >= len(layout.leaders):
         raise UnknownPartition(topic, partition, len(layout.leaders))

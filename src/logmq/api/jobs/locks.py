@@ -32,7 +32,7 @@ _RETRY_S = 0.25
 
 
 class LockKeeper:
-    """Belongs to the event loop's thread."""
+    """Renews the locks of several workers, with a task for each. Not thread-safe."""
 
     def __init__(self, cluster: ClusterClient) -> None:
         self._cluster = cluster

@@ -60,7 +60,7 @@ class WorkPlan(NamedTuple):
 
 
 class Hold(Struct, eq=False):
-    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and the event loop everything else."""
+    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and whoever sends `ack` the rest."""
 
     topic: str
     partition: int
@@ -215,8 +215,15 @@ class JobWorker:
 
     def take_request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
         """A new request for jobs. For any thread."""
-        wanted = dict.fromkeys(topics), self.plan.name, count, ceil(wait_s * 1000), self.plan.lock_ms
-        return TakeRequest(*wanted, id=next(self._take_ids), unanswered=self.unanswered[:UNANSWERED_TAKES_MAX])
+        return TakeRequest(
+            topics=dict.fromkeys(topics),
+            worker=self.plan.name,
+            count_max=count,
+            wait_ms=ceil(wait_s * 1000),
+            lock_ms=self.plan.lock_ms,
+            id=next(self._take_ids),
+            unanswered=self.unanswered[:UNANSWERED_TAKES_MAX],
+        )
 
     async def _ask(
         self, acks: list[Ack], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None
@@ -267,7 +274,6 @@ class JobWorker:
     def _unpack(self, taken: Taken, on_loop: Callable[[Callable[[], None]], object]) -> list[Hold]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
         holds: list[Hold] = []
-        lock = taken.topic, taken.partition, taken.token, taken.lock_ms
         source, count = RecordOrigin(taken.topic, taken.partition, 0), 0
         for position, header in batches.headers(taken.data):
             problem = ""
@@ -278,7 +284,7 @@ class JobWorker:
                 records = [Record(taken.topic, taken.partition, offset, None) for offset in offsets]
                 problem = f"its record batch cannot be decoded: {error.__cause__}"
             for record in records:
-                hold = Hold(*lock, taken.attempts[count], taken.attempts_max, taken.is_plain, record)
+                hold = _hold_of(taken, taken.attempts[count], record)
                 count += 1
                 if problem:
                     _log.error("rejected %s: %s", hold, problem)
@@ -400,7 +406,7 @@ class JobWorker:
             self._tasks.start(take()).add_done_callback(lambda poll: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:
-        """The same, and wait until the broker has answered. Logs a warning if it does not."""
+        """Call `stop_soon`, and wait until the broker has answered. Logs a warning if it does not."""
         self.stop_soon()
         has_work = any(hold.ack is not None and hold.ack.outcome is not Outcome.RETURN for hold in self._pending)
         timeout_s = self._cluster.timeout_s if has_work and not is_hurried else min(self._cluster.timeout_s, _GOODBYE_S)
@@ -416,7 +422,7 @@ class JobWorker:
             self.submit(hold.decide(outcome, 0, f"worker {self.plan.name} was closed before it finished the job"))
 
     async def close(self, *, is_hurried: bool = False) -> None:
-        """The same, and wait as `stop` does. Whatever has not been sent by then is dropped."""
+        """Call `close_soon`, and wait as `stop` does. Whatever has not been sent by then is dropped."""
         self.close_soon()
         await self.stop(is_hurried=is_hurried)
         await self._tasks.cancel()
@@ -448,6 +454,12 @@ class JobWorker:
             self._on_end(self)
             if self._lock_s != _NEVER:
                 self._keep_locks(self, 0)
+
+
+def _hold_of(taken: Taken, attempt: int, record: Record[Any]) -> Hold:
+    return Hold(
+        taken.topic, taken.partition, taken.token, taken.lock_ms, attempt, taken.attempts_max, taken.is_plain, record
+    )
 
 
 def _resolve(stop: asyncio.Future[None]) -> None:

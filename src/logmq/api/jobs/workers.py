@@ -22,7 +22,7 @@ _SPARE_MAX = 16
 
 
 class Workers:
-    """Belongs to the event loop's thread."""
+    """Creates the workers of a session, and reuses the connections of those that have ended. Not thread-safe."""
 
     def __init__(
         self, cluster: ClusterClient, new_session: Callable[[], ClientSession], is_ctrl_c: Callable[[], bool]

@@ -72,7 +72,7 @@ class Receiver(Protocol):
 
 
 class KafkaLink(asyncio.Protocol):
-    """One connection."""
+    """A connection to one broker, on the event loop."""
 
     def __init__(self, address: Address, client_id: str, watchdog: Watchdog) -> None:
         self.address = address

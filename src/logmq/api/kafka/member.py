@@ -26,7 +26,10 @@ _EXPELLED = frozenset({Code.UNKNOWN_MEMBER_ID, Code.FENCED_MEMBER_EPOCH, Code.GR
 
 
 class GroupMemberClient:
-    """`on_change` is called after each heartbeat, which may have changed `epoch`, `assigned` and `owned`."""
+    """Keeps a membership alive with heartbeats, and commits its offsets.
+
+    `on_change` is called after each heartbeat, which may have changed `epoch`, `assigned` and `owned`.
+    """
 
     def __init__(
         self, cluster: ClusterClient, group: str, topic: str, on_change: Callable[[], None], client_id: str = ""

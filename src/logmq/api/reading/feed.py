@@ -86,7 +86,7 @@ class PartitionCursor:
 
 
 class RecordFeed:
-    """Belongs to the event loop's thread. It begins to fetch with the first `take`."""
+    """Fetches ahead for one reader, starting with the first `take`. Not thread-safe."""
 
     def __init__(self, cluster: ClusterClient, plan: ReadPlan, opening: Tasks, open_feeds: set[RecordFeed]) -> None:
         """The start is looked up at once, in a task of `opening`. Until it is closed, the feed is in `open_feeds`."""

@@ -36,7 +36,7 @@ class _Flush:
 
 
 class SendBuffer:
-    """`add` may be called from any thread; everything else belongs to the event loop's.
+    """Collects messages for the sender, and keeps track of their outcomes. Only `add` is thread-safe.
 
     `call_soon` runs a function on the loop. The buffer is in `unfinished` while it has something to send or to report.
     No message after one that has failed is sent any more, so in each partition the stored ones have no gap.

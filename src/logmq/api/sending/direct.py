@@ -58,7 +58,7 @@ class DirectSender:
         sequence = self._sequences.get(key, 0)
         batch = encode_batch([message.body], [message.timestamp_ms], producer, sequence, transactional=False)
         if (prepared := self._prepared.get(key)) is None:
-            prepared = self._prepared[key] = PreparedProduce(*key, self._timeout_s)
+            prepared = self._prepared[key] = PreparedProduce(route.topic, partition, self._timeout_s)
         try:
             response = link.exchange(PRODUCE_KEY, PRODUCE_VERSION, prepared.request(batch), self._timeout_s, key)
             if (offset := prepared.stored_offset(response)) is None:

@@ -52,7 +52,7 @@ class Consumed:
 
 
 class Draft:
-    """What a transaction has collected. Belongs to the thread or task that runs its block."""
+    """The messages and offsets that a transaction's block has collected. Not thread-safe."""
 
     def __init__(self, find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]]) -> None:
         self._find = find

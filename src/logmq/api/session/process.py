@@ -14,7 +14,7 @@ _ANY_WAITER = "logmq-exit"
 
 
 class Closing(Protocol):
-    """What has to be closed."""
+    """An object that has to be closed when the process ends."""
 
     def close(self) -> None:
         """Close it; closing twice is fine."""

@@ -206,5 +206,5 @@ class Runners:
             runner.close(flush=flush)
 
     def _lock(self) -> threading.RLock:
-        """That of this process, since a forked one could inherit a lock that is held."""
+        """The lock of this process. A forked child needs its own, since it could inherit one that is held."""
         return self._locks.setdefault(os.getpid(), threading.RLock())

@@ -45,7 +45,7 @@ class _Awaited(asyncio.Future[Receipt]):
 
 
 class ClientSession:
-    """Belongs to the event loop on which it was created. It connects when it first needs to."""
+    """The connections, senders, feeds and workers of a client on one event loop. It connects on first use."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class ClientSession:
         return GroupFeed(self._cluster, plan, self._opening, self._feeds, group, auto_commit=auto_commit)
 
     def source_of(self, record: Record[Any]) -> tuple[GroupFeed, PartitionCursor]:
-        """What delivered a message. For any thread. Raises: TypeError, ValueError, PartitionLost."""
+        """The feed and cursor that delivered a message. Thread-safe. Raises: TypeError, ValueError, PartitionLost."""
         cursor_id = checked(record, Record, "a consumed message")._cursor_id
         if not cursor_id:
             raise ValueError("only messages from subscribe(group=...) have an offset to commit")

@@ -16,10 +16,10 @@ from typing import Any, Generic, TypeVar, cast
 
 import msgspec
 
-from logmq.errors import Unavailable
+from logmq.errors import LogMQError, PeerUnreachable, Unavailable
 from logmq.limits import PEER_CALL_TIME_MAX_S
 from logmq.model import Octets
-from logmq.peers.wire import CANCEL, ERROR, BadPeer, PeerFrame, frame_of, read_frame
+from logmq.peers.wire import CANCEL, ERROR, GOODBYE, BadPeer, PeerFrame, frame_of, read_frame
 from logmq.wire.failures import EncodedError, error_of
 
 Q = TypeVar("Q")
@@ -52,8 +52,9 @@ def decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 class PeerLink:
     """A connection after its handshake. Belongs to the event loop's thread."""
 
-    def __init__(self, peer: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._peer = peer
+    def __init__(self, node_id: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._node_id = node_id
+        self._said_goodbye = False
         self._reader = reader
         self._writer = writer
         self._ids = itertools.count(1)
@@ -75,7 +76,7 @@ class PeerLink:
                 with suppress(OSError):
                     await self._writer.drain()
             if self.closed:
-                raise ConnectionError(f"the connection to {self._peer} has ended")
+                raise ConnectionError(f"the connection to broker {self._node_id} has ended")
             answer = self._waiting[id] = asyncio.get_running_loop().create_future()
             self._writer.writelines(frame_of(id, call.name, request, body))
         return Posted(self, call, id, answer)
@@ -100,13 +101,17 @@ class PeerLink:
                     answer.set_exception(self._gone())
             self._waiting.clear()
 
-    def _gone(self) -> Unavailable:
-        return Unavailable(f"the connection to {self._peer} has ended, so the outcome of the request is unknown")
+    def _gone(self) -> LogMQError:
+        if self._said_goodbye:
+            return PeerUnreachable(self._node_id, "it is shutting down")
+        ended = f"the connection to broker {self._node_id} has ended"
+        return Unavailable(f"{ended}, so the outcome of the request is unknown")
 
     async def _read(self) -> None:
         try:
-            while True:
+            while not self._said_goodbye:
                 frame = await read_frame(self._reader)
+                self._said_goodbye = frame.kind == GOODBYE
                 answer = self._waiting.pop(frame.id, None)
                 if answer is not None and not answer.done():
                     answer.set_result(frame)

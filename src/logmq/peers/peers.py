@@ -154,4 +154,4 @@ class Peers:
         except BaseException:
             writer.close()
             raise
-        return PeerLink(f"broker {node.node_id}", reader, writer)
+        return PeerLink(node.node_id, reader, writer)

@@ -19,7 +19,7 @@ from logmq.log_relay import logger
 from logmq.model import Octets
 from logmq.peers.handshake import PeerIdentity, server_handshake
 from logmq.peers.link import Procedure, decoder
-from logmq.peers.wire import CANCEL, ERROR, OK, BadPeer, PeerFrame, frame_of, read_frame
+from logmq.peers.wire import CANCEL, ERROR, GOODBYE, OK, BadPeer, PeerFrame, frame_of, read_frame
 from logmq.wire.failures import failure_of
 
 _log = logger(__name__)
@@ -106,13 +106,14 @@ class _Connection:
         self._size = 0
         """The size of the requests in progress in bytes."""
         self._freed = asyncio.Event()
-        self._draining = False
+        self._is_serving = self._draining = False
 
     async def serve(self, node_id: int) -> None:
         """Process requests until the connection ends. `node_id` is this broker's.
 
         Raises: BadPeer, EOFError, OSError.
         """
+        self._is_serving = True
         while True:
             frame = await read_frame(self._reader)
             if frame.kind == CANCEL:
@@ -174,6 +175,8 @@ class _Connection:
         self._draining = True
         if self._in_progress:
             await asyncio.wait(list(self._in_progress.values()))
+        if self._is_serving:  # a request may be on its way, and its caller has to know that it can be repeated
+            self._write(frame_of(0, GOODBYE, None))
         with suppress(OSError):
             await self._writer.drain()
         self._writer.close()

@@ -4,7 +4,9 @@
     frame        header size u32 | body size u32 | header: MessagePack | body: raw bytes
     header       [id, kind, fields]     id: of the call, chosen by the caller
                                         kind: the call's name in a request, "ok" or "error" in an answer,
-                                        "cancel" from a caller that no longer wants an answer
+                                        "cancel" from a caller that no longer wants an answer,
+                                        "goodbye" (id 0) from a broker that is closing the connection, and has begun
+                                        none of the calls that are still unanswered
 
 Integers are big-endian.
 """
@@ -24,6 +26,7 @@ from logmq.model import Octets
 OK = "ok"
 ERROR = "error"
 CANCEL = "cancel"
+GOODBYE = "goodbye"
 
 _SIZES = struct.Struct(">II")
 _HEADER = msgspec.msgpack.Decoder(tuple[int, str, msgspec.Raw])

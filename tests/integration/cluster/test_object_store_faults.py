@@ -85,7 +85,7 @@ def test_a_broker_that_cannot_reach_the_store_leaves_and_rejoins(
             assert all(client.ask(b"PRODUCE wide/%d x" % index).startswith(b"OK") for index in range(64))
         assert proxy.faults
         proxy.fault = Fault.FREEZE
-        assert all(one.startswith(b"OK") for one in other.ask(*(b"PRODUCE wide/%d y" % index for index in range(64))))
+        assert set(other.ask(*(b"PRODUCE wide/%d y" % index for index in range(64)))) == {b"OK 5"}
         assert set(brokers.lanes().values()) == {other.port}
         proxy.fault = Fault.NONE
         await_rejoin(cut_off)

@@ -89,7 +89,7 @@ def test_a_leader_that_cannot_reach_etcd_is_replaced(
     networks: Networks, brokers: Brokers, cut: Callable[[Networks], None]
 ) -> None:
     """The other leads after a lease, and it rejoins later; what either acknowledged is there once and in order."""
-    first, _ = start_two(brokers, networks)
+    first, second = start_two(brokers, networks)
     with KafkaLoad(brokers.servers) as load:
         load.await_more(50)
         cut(networks)
@@ -99,6 +99,7 @@ def test_a_leader_that_cannot_reach_etcd_is_replaced(
         print(f"paused for {load.longest_pause_since(began):.1f} s")
         networks.mend()
         await_rejoin(first)
+        brokers.await_share(first, second)
         load.await_more(20)
     load.audit()
 
@@ -128,18 +129,17 @@ def test_a_node_of_etcd_is_cut_off_from_the_others(networks: Networks, brokers: 
 
 @pytest.mark.long
 @pytest.mark.timeout(120)
-@pytest.mark.parametrize("away_s", [3, 40])
-def test_a_leader_that_cannot_reach_the_object_store_waits(networks: Networks, brokers: Brokers, away_s: float) -> None:
-    """Also for longer than its requests wait; it leads on, and goes on when the store is back."""
+def test_a_leader_that_briefly_cannot_reach_the_object_store_waits(networks: Networks, brokers: Brokers) -> None:
+    """It keeps its lanes, and continues when the store is back."""
     first, _ = start_two(brokers, networks)
     before = brokers.lanes()
     with KafkaLoad(brokers.servers) as load:
         load.await_more(50)
+        led = [partition for partition, port in brokers.leaders(TOPIC).items() if port == first.port]
         networks.cut("first", OBJECTS)
         time.sleep(1)
-        led = [partition for partition, port in brokers.leaders(TOPIC).items() if port == first.port]
         acknowledged = [len(load.times[partition]) for partition in led]
-        time.sleep(away_s - 1)
+        time.sleep(2)
         assert led
         assert [len(load.times[partition]) for partition in led] == acknowledged, "nothing that is not written"
         networks.mend()

@@ -133,6 +133,7 @@ class Machine:
         member = make_member(
             link, self.incarnation, node_id, presence, self._clock, partial(self._lost, lost, self.incarnation)
         )
+        self._store_watch = member._store_watch
         renewing = asyncio.ensure_future(_renew(presence, lost))
         standing_by = asyncio.ensure_future(member.stand_by())
         self._network.listen(self.incarnation, self.number)
@@ -155,11 +156,12 @@ class Machine:
             member.store.pipeline._committing.cancel()  # a crash: what is under way ends where it is
 
     def _lost(self, lost: asyncio.Event, incarnation: str, error: BaseException) -> None:
-        """Handle `on_failure`, which must not happen to a broker whose key exists. One that has ended may report it
-        late, while the next one runs."""
+        """Handle `on_failure`, which must not happen to a broker whose key exists, unless it has lost the object
+        store. One that has ended may report it late, while the next one runs."""
         assert self.link is not None
         self.link.world.expire(asyncio.get_running_loop().time())
-        if not lost.is_set() and BROKERS + incarnation in self.link.world.values:
+        has_key = BROKERS + incarnation in self.link.world.values
+        if not lost.is_set() and has_key and not self._store_watch.is_stalled:
             self._violations.append(f"broker {incarnation} lives, and lost its lanes: {error!r}")
         lost.set()
 

@@ -270,11 +270,7 @@ def a_stalled_broker_stays(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_stalled_broker_leaves_without_asking(patch: pytest.MonkeyPatch) -> None:
-    async def leave(self: StoreWatch) -> bool:
-        await self._keys.commit({}, {}, [BROKERS + self._leadership.incarnation])
-        return False
-
-    patch.setattr(StoreWatch, "_wait_for_store", leave)
+    patch.setattr(StoreWatch, "_wait_for_store", lambda _: asyncio.sleep(0, False))
 
 
 SCENARIOS: dict[Scenario, list[Callable[[pytest.MonkeyPatch], None]]] = {

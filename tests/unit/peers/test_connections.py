@@ -277,6 +277,20 @@ async def test_a_drain_begins_nothing_new() -> None:
         await asking.close()
 
 
+async def test_a_request_that_crosses_the_end_of_a_drain_can_be_repeated() -> None:
+    """It was sent before the caller knew that the connection was closing, but its outcome is not unknown."""
+    async with listening() as answerer:
+        asking = caller()
+        await asking.ask(answerer.node, ECHO, Words("before"))
+        (connection,) = answerer.service._connections
+        posted = await asking.post(answerer.node, ECHO, Words("crossing"))
+        await connection.drain()
+        with pytest.raises(PeerUnreachable, match="shutting down"):
+            await posted.answer()
+        assert answerer.asked == ["before"]
+        await asking.close()
+
+
 def test_every_error_can_be_sent() -> None:
     """Each class arrives as itself; one that only the sender knows, as the nearest class that both know."""
 

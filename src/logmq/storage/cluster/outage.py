@@ -4,10 +4,11 @@ A broker whose requests fail or hang tests the store with a small write. If that
 
     1. it creates the empty key `stalled/<incarnation>`
     2. every other broker sees the key and tests the store; one that succeeds writes its own name into the key
-    3. if the stalled broker finds a name there, and a test after that still fails, it deletes its own key
+    3. if the stalled broker finds a name there, and a test after that still fails, it shuts down
 
-Others then take its lanes, and it rejoins when it reaches the store again. If the store is down for all brokers, none
-gets past step 2, and all lanes stay where they are.
+Appends that were waiting have certainly not been stored, and are refused so that their senders can repeat them. Others
+take its lanes, and it rejoins when it reaches the store again. If the store is down for all brokers, none gets past
+step 2, and all lanes stay where they are.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from contextlib import suppress
 from functools import partial
 
 from logmq.log_relay import logger
-from logmq.storage.cluster.formats import BROKERS, PROBES, STALLED
+from logmq.storage.cluster.formats import PROBES, STALLED
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.services import ServiceTimeout, follow, until_answered
@@ -63,9 +64,8 @@ class StoreWatch:
             await asyncio.sleep(TEST_S)  # a store that is merely slow gets few extra requests
 
     async def _wait_for_store(self) -> bool:
-        """Return True when the store can be written again, or False when this broker has left the cluster."""
-        alive = self._leadership.alive
-        await until_answered(partial(self._keys.commit, alive, {self._key: b""}))
+        """Return True when the store can be written again, or False when this broker should leave the cluster."""
+        await until_answered(partial(self._keys.commit, self._leadership.alive, {self._key: b""}))
         while True:
             mark = await until_answered(partial(self._keys.get, self._key))
             if await self._can_write():
@@ -75,8 +75,6 @@ class StoreWatch:
                     "another broker can write to the object store, so this one leaves the cluster",
                     extra={"broker": mark.value.decode()},
                 )
-                deletes = [BROKERS + self._leadership.incarnation, self._key]
-                await until_answered(partial(self._keys.commit, alive, {}, deletes))
                 return False
 
     async def _test_for_others(self) -> None:

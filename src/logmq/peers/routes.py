@@ -91,7 +91,8 @@ class Routes:
             if loop.time() >= deadline:
                 raise reason
             self.check_known(partition)
-            await self.changed()
+            if self.leader(partition) == node:  # or it has changed during the call
+                await self.changed()
 
     def check_known(self, partition: TopicPartition) -> None:
         """Check that the partition exists and can have a leader.

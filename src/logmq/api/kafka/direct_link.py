@@ -200,14 +200,16 @@ class DirectLinks:
             return None
         if os.getpid() != self._process or asyncio._get_running_loop() is self._loop or not self._turn.acquire(False):
             return None
-        link = self._links.get(twin.address)
-        if link is None:
-            link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
-        elif not link.is_usable():
-            self.rest()
-            self.release()
-            return None
-        return link
+        is_usable = False
+        try:
+            if (link := self._links.get(twin.address)) is None:
+                link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
+            if not (is_usable := link.is_usable()):
+                self.rest()
+        finally:
+            if not is_usable:  # also after an interruption
+                self.release()
+        return link if is_usable else None
 
     def rest(self) -> None:
         """After a failure: close the links, and leave all calls to the event loop for a while."""

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -210,14 +211,26 @@ def test_a_send_after_the_broker_has_stopped_is_not_in_doubt() -> None:
 
 @pytest.mark.parametrize("call", ["send", "done"])
 def test_the_first_attempt_counts_towards_the_deadline(broker: Broker, name: str, call: str) -> None:
-    """The error is about that attempt. A second one, with a deadline of its own, would find the broker working."""
+    """Only its answer is held back, so a second attempt with a deadline of its own would succeed."""
     with logmq.Client(broker.address, timeout=0.6) as log:
         topic = warmed_up(log, name)
         job = next(topic.jobs(name))
-        broker.delay(1.0)
-        with pytest.raises(logmq.OutcomeUnknown, match=r"within 0\.6 s"):
+        has_arrived = has_stored(broker, name, 3) if call == "send" else lambda: not is_running(broker, name)()
+        broker.delay(1.5)
+        with signalled(has_arrived, lambda: broker.delay(0)), pytest.raises(logmq.OutcomeUnknown, match=r"in 0\.6 s"):
             topic.send(b"2") if call == "send" else job.done()
-        broker.delay(0)
+
+
+def test_ctrl_c_while_a_value_is_decoded_gives_the_job_back(broker: Broker, log: logmq.Client, name: str) -> None:
+    @dataclass
+    class Interrupted:
+        def __post_init__(self) -> None:
+            ctrl_c()
+
+    _, queue = filled(broker, name, b"{}")
+    with log.topic(name, type=Interrupted).jobs(name) as jobs, pytest.raises(KeyboardInterrupt):
+        next(jobs)
+    assert [one.attempts for one in queue.list_jobs("ready")] == [0]
 
 
 def test_a_refusal_in_the_text_protocol_is_retried(broker: Broker, name: str) -> None:
@@ -339,7 +352,7 @@ def test_a_forked_child_does_not_use_the_connections_of_its_parent(broker: Broke
 
 def test_a_greenlet_that_sends_lets_the_others_run(broker: Broker, name: str) -> None:
     text = f"""
-        from gevent import monkey; monkey.patch_all()
+        from gevent import monkey; monkey.patch_all(select=False)
         import gevent, logmq
         topic = logmq.Client().topic("{name}")
         topic.send(b""), topic.send(b"")

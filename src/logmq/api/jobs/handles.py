@@ -107,7 +107,12 @@ class WorkerHandle(ABC):
     def next_in_stock(self, kind: type[J], codec: ValueCodec) -> J | None:
         """The next job that the worker has already taken, if there is one."""
         while (hold := self.worker.next_in_stock()) is not None:
-            if (job := self.job(kind, hold, codec)) is not None:
+            try:
+                job = self.job(kind, hold, codec)
+            except BaseException:  # such as Ctrl-C, before the program has seen the job
+                self.submit(hold.decide(Outcome.RETURN))
+                raise
+            if job is not None:
                 return job
         return None
 

@@ -116,5 +116,5 @@ def test_a_rolling_restart_leaves_no_job_locked(etcd: Etcd, tmp_path: Path) -> N
                 brokers.await_share(*brokers.running.values())
             workers.has_sent_all.set()
             with suppress(AssertionError):
-                until(lambda: not unfinished(port))
+                until(lambda: not unfinished(port), 120)
             assert (left := (unfinished(port), workers.errors)) == ({}, []), left

@@ -212,12 +212,13 @@ def test_a_send_after_the_broker_has_stopped_is_not_in_doubt() -> None:
 @pytest.mark.parametrize("call", ["send", "done"])
 def test_the_first_attempt_counts_towards_the_deadline(broker: Broker, name: str, call: str) -> None:
     """Only its answer is held back, so a second attempt with a deadline of its own would succeed."""
-    with logmq.Client(broker.address, timeout=0.6) as log:
+    with logmq.Client(broker.address, timeout=1) as log:
         topic = warmed_up(log, name)
-        job = next(topic.jobs(name))
+        jobs = topic.jobs(name)  # which has to stay open for a direct acknowledgement
+        job = next(jobs)
         has_arrived = has_stored(broker, name, 3) if call == "send" else lambda: not is_running(broker, name)()
-        broker.delay(1.5)
-        with signalled(has_arrived, lambda: broker.delay(0)), pytest.raises(logmq.OutcomeUnknown, match=r"in 0\.6 s"):
+        broker.delay(1.8)
+        with signalled(has_arrived, lambda: broker.delay(0)), pytest.raises(logmq.OutcomeUnknown, match="in 1 s"):
             topic.send(b"2") if call == "send" else job.done()
 
 
@@ -302,8 +303,9 @@ def test_a_take_that_is_ended_midway_costs_no_attempt(
 
 
 def test_an_acknowledgement_outlasts_ctrl_c(broker: Broker, log: logmq.Client, name: str, caplog: Any) -> None:
-    topic, queue = filled(broker, name, b"a")
-    job = next(log.topic(topic.name).jobs(name))
+    _, queue = filled(broker, name, b"a")
+    jobs = log.topic(name).jobs(name)
+    job = next(jobs)
     broker.delay(DELAY_S)
     with signalled(lambda: not queue.info().running, ctrl_c), pytest.raises(KeyboardInterrupt):
         job.done()

@@ -166,7 +166,8 @@ def one_request_lost(*, is_carried_out: bool) -> Iterator[None]:
 @pytest.mark.parametrize("outcome", ["done", "reject", "release"])
 def test_an_acknowledgement_whose_answer_is_lost_succeeds(log: Any, name: str, outcome: str) -> None:
     topic, queue = filled(log, name, b"a")
-    job = next(topic.jobs(name))
+    jobs = topic.jobs(name)  # which has to stay open for a direct acknowledgement
+    job = next(jobs)
     with one_request_lost(is_carried_out=True):
         getattr(job, outcome)()
     assert counts(queue) == (int(outcome == "release"), 0, 0, int(outcome == "reject"))
@@ -178,7 +179,8 @@ def test_an_acknowledgement_that_is_lost_and_then_too_late_raises(
     broker: Broker, name: str, outcome: str, is_finished_by_another: bool
 ) -> None:
     topic, _ = filled(broker, name, b"a", backoff=0)
-    job = next(topic.jobs(name))
+    jobs = topic.jobs(name)
+    job = next(jobs)
     broker.expire_locks()
     if is_finished_by_another:
         next(topic.jobs(name)).done()

@@ -145,12 +145,12 @@ class ClusterClient:
     async def ask_any(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> tuple[Address, Any]:
         """Send a request that every broker can answer; returns the broker and its response."""
         with self.any_broker() as address:
-            link = None
+            link, began_s = None, monotonic()
             try:
                 link = await self.links.to(address, timeout_s)
                 return address, await link.ask(api, request, timeout_s)
             except (ConnectionLost, ProtocolViolation):
-                if link is None or not link.has_answered:
+                if (link is None or not link.has_answered) and monotonic() < began_s + SUSPICION_S:
                     await self._explain_silence(address)
                 raise
 

@@ -59,8 +59,7 @@ class JobLinks:
                 return await self._ask(address, request, timeout_s, stop)
         except LogMQError as error:
             self.loss_count += is_transient(error)
-            self._coordinators.pop(request.group, None)
-            self.reached.pop(request.group, None)
+            self._forget_coordinator(request.group)
             raise
 
     def ask_directly(self, link: DirectLink, request: JobsRequest) -> JobsResponse:
@@ -70,7 +69,13 @@ class JobLinks:
             return self._checked(_decoded(data, link.address), request.group, link.address)
         except BaseException:
             self.direct.rest()
+            self._forget_coordinator(request.group)
             raise
+
+    def _forget_coordinator(self, group: str) -> None:
+        """After a failure, the next attempt goes to any broker, which names the coordinator."""
+        self._coordinators.pop(group, None)
+        self.reached.pop(group, None)
 
     def close(self) -> None:
         """Close all connections, so that the broker keeps no locks for them. The next request opens a new one."""

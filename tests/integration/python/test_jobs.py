@@ -164,9 +164,12 @@ def test_break_gives_back_prefetched_jobs(broker: Any, name: str) -> None:
 
 
 def test_with_prefetch_each_job_costs_one_request(log: Any, broker: Any, name: str) -> None:
-    def requests() -> int:
+    async def count() -> int:
         kinds = broker._thread().started.broker.metrics.kafka
         return sum(kinds[kind].count for kind in ("TakeJobs", "AcknowledgeJobs"))
+
+    def requests() -> int:
+        return broker._thread().call(count())  # on the broker's loop, which counts a request after answering it
 
     topic, _ = filled(log, name, *[b"x"] * 10)
     before = requests()

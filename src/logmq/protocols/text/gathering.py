@@ -128,24 +128,33 @@ class Gatherer:
             self._count_before = count
             self._turns += 1
             self._loop.call_soon(self._end_turn)
-        elif count:
-            gathered = self._gathered.values()
-            self._append(at_once=True).add_done_callback(partial(self._answer, gathered))
+        elif count and self._broker.alone:
+            gathered = self._take_all()
+            self._append(gathered, at_once=True).add_done_callback(partial(self._answer, gathered))
+        else:
+            self.flush()
 
     def flush(self) -> None:
         """Append what was gathered, so that later appends come after it. No sender is answered before this returns."""
-        if gathered := self._gathered.values():
-            appending = self._append(at_once=False)
+        if not self._gathered:
+            return
+        everything = self._take_all()
+        # A call ends with its slowest partition. In a cluster, that may be one whose leader has failed.
+        for gathered in [everything] if self._broker.alone else [[each] for each in everything]:
+            appending = self._append(gathered, at_once=False)
             if appending.done():
                 self._loop.call_soon(self._answer, gathered, appending)
             else:
                 appending.add_done_callback(partial(self._answer, gathered))
 
-    def _append(self, *, at_once: bool) -> Appending:
+    def _take_all(self) -> Iterable[_Gathered]:
         gathered, self._gathered = self._gathered, {}
         self._count_before = self._turns = 0
+        return gathered.values()
+
+    def _append(self, gathered: Iterable[_Gathered], *, at_once: bool) -> Appending:
         appends, now_ms = [], self._clock.now_ms()
-        for each in gathered.values():
+        for each in gathered:
             appends.append(append := append_of(each.topic, each.partition, each.payloads, now_ms))
             each.offsets = offsets_of(each.topic, append)
         return self._broker.records.append(appends, at_once=at_once)

@@ -54,6 +54,9 @@ class PeerLink:
 
     def __init__(self, node_id: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._node_id = node_id
+        self._loop = asyncio.get_running_loop()
+        self.heard_s = self._loop.time()
+        """When the last frame arrived, by the loop's clock."""
         self._said_goodbye = False
         self._reader = reader
         self._writer = writer
@@ -77,7 +80,7 @@ class PeerLink:
                     await self._writer.drain()
             if self.closed:
                 raise ConnectionError(f"the connection to broker {self._node_id} has ended")
-            answer = self._waiting[id] = asyncio.get_running_loop().create_future()
+            answer = self._waiting[id] = self._loop.create_future()
             self._writer.writelines(frame_of(id, call.name, request, body))
         return Posted(self, call, id, answer)
 
@@ -111,6 +114,7 @@ class PeerLink:
         try:
             while not self._said_goodbye:
                 frame = await read_frame(self._reader)
+                self.heard_s = self._loop.time()
                 self._said_goodbye = frame.kind == GOODBYE
                 answer = self._waiting.pop(frame.id, None)
                 if answer is not None and not answer.done():
@@ -134,10 +138,13 @@ class Posted(Generic[A]):
 
     async def answer(self, timeout_s: float = PEER_CALL_TIME_MAX_S) -> PeerResponse[A]:
         """Wait for the answer. Raises: Unavailable: none came, the outcome is unknown; what the other broker raised."""
+        heard_s = self._link.heard_s
         try:
             async with asyncio.timeout(timeout_s):
                 frame = await self._answer
         except TimeoutError:
+            if timeout_s >= PEER_CALL_TIME_MAX_S and self._link.heard_s == heard_s:
+                self._link.close()  # a proxy or a firewall may have dropped the connection without telling
             raise Unavailable(f"another broker did not answer within {timeout_s:g} s") from None
         finally:
             self._link.forget(self._id)

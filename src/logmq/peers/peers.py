@@ -126,7 +126,8 @@ class Peers:
         if error is not None and self._loop.time() - refused_s < PEER_RETRY_PAUSE_S:
             raise error.again() from error.__cause__
         if node not in self._connecting:
-            self._connecting[node] = self._loop.create_task(self._connect(node))
+            self._connecting[node] = task = self._loop.create_task(self._connect(node))
+            task.add_done_callback(lambda _: task.cancelled() or task.exception())  # its callers may have gone by then
         return await asyncio.shield(self._connecting[node])
 
     async def _connect(self, node: Node) -> PeerLink:

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from tests.simulation.cluster.campaign import PLAIN, topics
+from tests.simulation.cluster.campaign import LOG_IDS, PLAIN, topics
 from tests.simulation.cluster.machine import TTL_S, Machine
 from tests.simulation.cluster.network import Network
 from tests.simulation.cluster.virtual_time import run
@@ -22,14 +22,16 @@ from tests.simulation.cluster.world import Faults, Link, World
 from logmq.model import Octets
 from logmq.peers import liveness
 from logmq.records import frames
-from logmq.storage.cluster.formats import BROKERS, LANES, STALLED, SUSPECTS, WAL, decode_head
+from logmq.storage.cluster.formats import BROKERS, LANES, STALLED, SUSPECTS, WAL, decode_head, lane_of
 from logmq.storage.cluster.outage import StoreWatch
+from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.services import hedging
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.suspicion import Suspicions
 from logmq.storage.engine import Append, Appended
 
 PARTITION = PLAIN[0]
+LANE = lane_of(LOG_IDS["plain"][0])
 Scenario = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -201,6 +203,17 @@ async def a_broker_without_the_store_leaves_and_returns() -> None:
         assert stalled.member.store.partitions.lanes and cluster.evictions() == 1
 
 
+async def a_broker_that_cannot_read_does_not_keep_lanes_that_it_took() -> None:
+    async with writing() as cluster:
+        dead = cluster.leader
+        others = tuple(sorted(one.incarnation for one in cluster.machines if one is not dead))
+        (heir,) = [one for one in cluster.machines if one.incarnation == place(LANE, others)]
+        heir.link.refuses_reads = True
+        cluster.crash(dead)
+        await asyncio.sleep(12)
+        assert cluster.longest_wait_s < 9
+
+
 async def no_lane_moves_while_the_store_is_down_for_all() -> None:
     """Nor when it returns for one broker a moment sooner than for the others."""
     async with writing() as cluster:
@@ -265,6 +278,14 @@ def a_repeated_put_has_other_bytes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(HedgedObjects, "put", put)
 
 
+def only_writes_are_tested(patch: pytest.MonkeyPatch) -> None:
+    async def works(self: StoreWatch) -> bool:
+        await self._objects.put("probe/any", b"?")
+        return True
+
+    patch.setattr(StoreWatch, "_works", works)
+
+
 def a_stalled_broker_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(StoreWatch, "_test_for_others", lambda _: asyncio.sleep(0))
 
@@ -281,6 +302,7 @@ SCENARIOS: dict[Scenario, list[Callable[[pytest.MonkeyPatch], None]]] = {
     a_silent_broker_has_until_the_end_of_its_lease: [silence_counts_as_a_refusal],
     a_put_without_an_answer_is_repeated: [puts_are_not_repeated, a_repeated_put_has_other_bytes],
     a_broker_without_the_store_leaves_and_returns: [a_stalled_broker_stays],
+    a_broker_that_cannot_read_does_not_keep_lanes_that_it_took: [only_writes_are_tested],
     no_lane_moves_while_the_store_is_down_for_all: [a_stalled_broker_leaves_without_asking],
 }
 """Each scenario, and the bugs that it must find."""

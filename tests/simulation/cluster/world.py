@@ -124,6 +124,7 @@ class Link:
         self.random = random
         self.faults = faults
         self.is_store_cut_off = False
+        self.refuses_reads = False
         self.next_commit_delay_s = 0.0
         """How late the next write of a commit's object arrives."""
         self._open = asyncio.Event()
@@ -264,6 +265,8 @@ class LinkObjects:
         await link.call_store(lambda: link.world.put(name, data), late_s, may_repeat=True)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
+        if self._link.refuses_reads:
+            raise ServiceTimeout("reads are refused")
         return await self._link.call_store(lambda: self._link.world.get(name, start, size))
 
     async def names(self, prefix: str) -> list[str]:

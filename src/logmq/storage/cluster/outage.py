@@ -1,6 +1,6 @@
 """Leaving the cluster when this broker cannot reach the object store, but another one can.
 
-A broker whose requests fail or hang tests the store with a small write. If that fails too:
+A broker whose requests fail or hang tests the store with a small write and a read. If that fails too:
 
     1. it creates the empty key `stalled/<incarnation>`
     2. every other broker sees the key and tests the store; one that succeeds writes its own name into the key
@@ -17,18 +17,22 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import count
 
+from logmq.limits import KIB
 from logmq.log_relay import logger
 from logmq.storage.cluster.formats import PROBES, STALLED
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.hedging import HedgedObjects
-from logmq.storage.cluster.services.services import ServiceTimeout, follow, until_answered
+from logmq.storage.cluster.services.services import ObjectMissing, ServiceTimeout, follow, until_answered
 
 _log = logger(__name__)
 
 TEST_S = 2.0
 """How long a test of the store may take, with all its attempts."""
 _RETRY_S = 0.25
+_PROBE_SIZE = 8 * KIB
+"""Several packets, since a broken network path may still carry short ones."""
 
 
 class StoreWatch:
@@ -36,11 +40,12 @@ class StoreWatch:
 
     def __init__(self, leadership: Leadership, objects: HedgedObjects, on_resigned: Callable[[], None]) -> None:
         self.is_stalled = False
-        """Whether this broker cannot write to the store at the moment."""
+        """Whether this broker cannot use the store at the moment."""
         self._leadership = leadership
         self._keys = leadership.keys
         self._objects = objects
         self._on_resigned = on_resigned
+        self._numbers = count()
         self._key = STALLED + leadership.incarnation
 
     async def run(self) -> None:
@@ -52,47 +57,56 @@ class StoreWatch:
     async def _watch(self) -> None:
         while True:
             await self._objects.in_doubt.wait()
-            if not await self._can_write():
+            if not await self._works():
                 self.is_stalled = True
-                _log.error("this broker cannot write to the object store; it leaves the cluster if another one can")
+                _log.error("this broker cannot use the object store; it leaves the cluster if another one can")
                 if not await self._wait_for_store():
                     return self._on_resigned()
                 self.is_stalled = False
-                _log.info("this broker can write to the object store again")
+                _log.info("this broker can use the object store again")
                 await until_answered(partial(self._keys.commit, {}, {}, [self._key]))
             self._objects.in_doubt.clear()
             await asyncio.sleep(TEST_S)  # a store that is merely slow gets few extra requests
 
     async def _wait_for_store(self) -> bool:
-        """Return True when the store can be written again, or False when this broker should leave the cluster."""
+        """Return True when the store works again, or False when this broker should leave the cluster."""
         await until_answered(partial(self._keys.commit, self._leadership.alive, {self._key: b""}))
         while True:
             mark = await until_answered(partial(self._keys.get, self._key))
-            if await self._can_write():
+            if await self._works():
                 return True
             if mark is not None and mark.value:
                 _log.error(
-                    "another broker can write to the object store, so this one leaves the cluster",
+                    "another broker can use the object store, so this one leaves the cluster",
                     extra={"broker": mark.value.decode()},
                 )
                 return False
 
     async def _test_for_others(self) -> None:
-        """Sign the keys of stalled brokers once this one has written to the store. Raises: ServiceTimeout."""
+        """Sign the keys of stalled brokers once this one has passed the test. Raises: ServiceTimeout."""
         while True:
             marks = await self._keys.under(STALLED)
             unsigned = {key: mark.revision for key, mark in marks.items() if key != self._key and not mark.value}
             if not unsigned:
                 return
-            if await self._can_write():
+            if await self._works():
                 for key, revision in unsigned.items():
                     await self._keys.commit({key: revision}, {key: self._leadership.incarnation.encode()})
 
-    async def _can_write(self) -> bool:
-        """Whether any write succeeds within `TEST_S`. A small one is made for the purpose."""
-        name, before = PROBES + self._leadership.incarnation, self._objects.put_count
+    async def _works(self) -> bool:
+        """Whether both a write and a read succeed within `TEST_S`. A small object is made for the purpose."""
+        objects, name = self._objects, f"{PROBES}{self._leadership.incarnation}-{next(self._numbers)}"
+        put_count, get_count = objects.put_count, objects.get_count
+
+        async def probe() -> None:
+            await objects.put(name, bytes(_PROBE_SIZE))
+            try:
+                await objects.get(name, 0, _PROBE_SIZE)
+            except ObjectMissing as error:
+                raise ServiceTimeout(f"{name} is missing, although it has just been written") from error
+
         with suppress(TimeoutError, ServiceTimeout):
             async with asyncio.timeout(TEST_S):
-                await until_answered(partial(self._objects.put, name, b"?"), _RETRY_S)
-                await self._objects.delete([name])
-        return self._objects.put_count > before
+                await until_answered(probe, _RETRY_S)
+                await objects.delete([name])
+        return objects.put_count > put_count and objects.get_count > get_count

@@ -37,8 +37,8 @@ class HedgedObjects:
     def __init__(self, objects: Objects, on_repeated_put: Callable[[], None]) -> None:
         self.in_doubt = asyncio.Event()
         """Set whenever a read or write has failed or is overdue."""
-        self.put_count = 0
-        """The number of writes that have succeeded."""
+        self.put_count = self.get_count = 0
+        """The numbers of writes and reads that have succeeded."""
         self._objects = objects
         self._on_repeated_put = on_repeated_put
         self._put_times = _Times()
@@ -52,7 +52,9 @@ class HedgedObjects:
 
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
-        return await self._hedge(partial(self._objects.get, name, start, size), self._get_times.of_size(size))
+        data = await self._hedge(partial(self._objects.get, name, start, size), self._get_times.of_size(size))
+        self.get_count += 1
+        return data
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""

@@ -58,10 +58,14 @@ async def open_engine(
     stopping: asyncio.Event,
     fail: Fail,
     clock: Clock = SYSTEM_CLOCK,
+    *,
+    drained: bool = False,
 ) -> Engine | None:
     """The engine for these settings, with what `lock_directory` returned; None if `stopping` is set first.
 
-    `address` is where others reach this broker. Raises: StartupError.
+    `address` is where others reach this broker. With `drained`, it joins its cluster without taking lanes.
+
+    Raises: StartupError.
     """
 
     def on_failure(error: BaseException) -> None:
@@ -88,7 +92,7 @@ async def open_engine(
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
     from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415 - an extra
 
-    return await unless_stopped(ClusterEngine.open(config, address, stack, on_lost), stopping)
+    return await unless_stopped(ClusterEngine.open(config, address, stack, on_lost, drained=drained), stopping)
 
 
 async def _open_with_backup(

@@ -69,9 +69,10 @@ class OwnProcess:
         stack.enter_context(_StopSignals(stop))
 
     def listen_for_reload(self, reload: Callable[[], None], stack: AsyncExitStack) -> None:
-        """Call `reload` on SIGHUP."""
+        """Call `reload` on SIGHUP. Afterwards the signal is ignored, as the broker may be about to rejoin."""
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGHUP, reload)
+        stack.callback(signal.signal, signal.SIGHUP, signal.SIG_IGN)
         stack.callback(loop.remove_signal_handler, signal.SIGHUP)
 
     def enter(self, store: LogStore) -> LogStore:

@@ -48,13 +48,14 @@ _Running = tuple[list[socket.socket], Engine, BrokerCore, Clients]
 class Server:
     """A broker over one of the engines."""
 
-    def __init__(self, config: Config, host: Host, *, rejoins: bool = False) -> None:
-        """With `rejoins`, the start waits for the services of the cluster instead of failing without them."""
+    def __init__(self, config: Config, host: Host) -> None:
         self._config = config
         self._host = host
-        self._rejoins = rejoins
-        self._was_asked_to_stop = False
         self._tls: TlsContext | None = None
+        self._rejoins = False
+        """Whether the start waits for the services of the cluster, instead of failing without them."""
+        self._is_drained = False
+        self._was_asked_to_stop = False
         self._stopping = asyncio.Event()
         self._exit_code = EXIT_OK
 
@@ -66,22 +67,23 @@ class Server:
         began = time.perf_counter()
         self._config = self._host.fit(self._config)
         check_exposure(self._config)
-        self._tls = _open_tls(self._config)
+        self._tls = self._tls or _open_tls(self._config)
         async with AsyncExitStack() as stack:
             self._host.listen_for_stop(self._stop, stack)  # a stop may follow the banner at once
-            started = await (self._start_again(stack) if self._rejoins else self._start(stack))
+            if self._tls is not None:
+                self._watch_tls_files(self._tls, stack)
+            started = await self._try_to_start(stack)
             if started is None:
                 return self._exit_code
             sockets, engine, broker, clients = started
             maintenance = asyncio.create_task(maintain(engine.store))
-            if self._tls is not None:
-                self._watch_tls_files(self._tls, stack)
             facts = [*engine.facts, ("clients", clients_fact(self._config)), *tls_facts(self._tls)]
             addresses = [address_of(each) for each in sockets]
             start_s = time.perf_counter() - began
             self._host.announce(Started(self._config, addresses, facts, broker, clients, start_s), stack)
             clients.admit()
             await self._stopping.wait()
+            self._is_drained = engine.is_drained
             _log.info("stopping", extra={"connections": len(clients)})
             if self._exit_code == EXIT_OK:
                 await engine.leave()  # clients are still served, and redirected to the new leaders
@@ -101,15 +103,20 @@ class Server:
         """After `run`: a broker that rejoins the cluster at the same port, if this one was declared dead."""
         if self._exit_code != EXIT_TAKEN_OVER or self._was_asked_to_stop:
             return None
-        return Server(self._config, self._host, rejoins=True)
+        successor = Server(self._config, self._host)
+        successor._rejoins, successor._is_drained = True, self._is_drained
+        successor._tls = self._tls  # the files may be in the middle of a renewal
+        return successor
 
-    async def _start_again(self, stack: AsyncExitStack) -> _Running | None:
-        """As `_start`. If a service fails again meanwhile, the next attempt is left to a successor."""
-        from logmq.server.rejoining import give_up_attempt  # noqa: PLC0415 - a single broker does not load it
-
+    async def _try_to_start(self, stack: AsyncExitStack) -> _Running | None:
+        """As `_start`. If a service fails after this broker has been a member, a successor makes the next attempt."""
         try:
             return await self._start(stack)
         except LogMQError as error:
+            if not self._rejoins and self._exit_code != EXIT_TAKEN_OVER:
+                raise
+            from logmq.server.rejoining import give_up_attempt  # noqa: PLC0415 - a single broker does not load it
+
             await give_up_attempt(error)
             self._exit_code = EXIT_TAKEN_OVER
             return None
@@ -122,7 +129,9 @@ class Server:
         address = config.advertise or address_of(sockets[0])
         if config.cluster is not None and not await self._prepare_to_join(sockets):
             return None
-        engine = await open_engine(config, address, stack, directory, self._stopping, self._fail, clock)
+        engine = await open_engine(
+            config, address, stack, directory, self._stopping, self._fail, clock, drained=self._is_drained
+        )
         if engine is None:
             return None
         peering = None

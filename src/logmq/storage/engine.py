@@ -625,6 +625,11 @@ class Engine(Protocol):
         """What the banner says about it, each with a name."""
         ...
 
+    @property
+    def is_drained(self) -> bool:
+        """Whether an operator has asked this broker to lead nothing."""
+        ...
+
     async def leave(self) -> None:
         """Hand over to other brokers what this one leads, before it stops."""
         ...

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.integration.broker import BrokerProcess
+from tests.certificates import Authority
+from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd
+from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.integration.cluster.text_load import Writer
+
+from logmq.storage.cluster.inspection import look
 
 
 @pytest.fixture
@@ -58,6 +63,41 @@ def test_a_frozen_leader_is_replaced_and_rejoins(brokers: Brokers) -> None:
         writer.await_count(10)
     writer.audit(second)
     assert "declared dead" in first.output.text
+
+
+def test_a_frozen_broker_does_not_hold_up_writes_to_other_partitions(etcd: Etcd, tmp_path: Path) -> None:
+    """Not even messages that arrive in the same moment, which a broker gathers. The lease outlasts the test."""
+    with Brokers(tmp_path, etcd.address, flags=["--cluster-lease-ms=300s"]) as brokers:
+        frozen, healthy = brokers.start_some(2)
+        assert healthy.ask(b"CREATE wide 32") == [b"OK"]
+        index_by_port = {port: index for index, port in brokers.leaders("wide").items()}
+        with healthy.client() as held, healthy.client(timeout_s=15) as free:
+            assert held.ask(b"PING") == free.ask(b"PING")
+            frozen.freeze()
+            healthy.freeze()  # so that it reads both messages in one turn
+            held.send(b"PRODUCE wide/%d x\n" % index_by_port[frozen.port])
+            free.send(b"PRODUCE wide/%d x\n" % index_by_port[healthy.port])
+            healthy.signal(signal.SIGCONT)
+            assert free.line() == b"OK 0"
+
+
+@pytest.mark.long
+def test_a_rejoin_keeps_the_drain_and_the_certificate(etcd: Etcd, tmp_path: Path) -> None:
+    """The broker leads nothing afterwards, and survives a key file that is being renewed, with its SIGHUP."""
+    pair = Authority(tmp_path).sign("broker")
+    flags = ["--cluster-lease-ms=3s", f"--tls-cert={pair.certificate}", f"--tls-key={pair.key}", "--tls=on"]
+    with Brokers(tmp_path, etcd.address, flags=flags) as brokers, TcpProxy(etcd.address) as proxy:
+        drained, other = brokers.start(etcd=proxy.address), brokers.start()
+        brokers.await_share(drained, other)
+        assert logmq("cluster", "drain", "--cluster", brokers.cluster, "--wait", f"127.0.0.1:{drained.port}")[0] == 0
+        pair.key.write_text("half of a key")
+        proxy.cut()
+        drained.output.wait_for("rejoins the cluster")
+        drained.signal(signal.SIGHUP)
+        proxy.mend()
+        await_rejoin(drained)
+        states = {one.address: one.drained for one in asyncio.run(look(brokers.cluster)).brokers}
+        assert states == {f"127.0.0.1:{drained.port}": True, f"127.0.0.1:{other.port}": False}
 
 
 def test_a_stopped_leader_hands_over_at_once(etcd: Etcd, tmp_path: Path) -> None:

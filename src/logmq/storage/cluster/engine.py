@@ -66,12 +66,18 @@ class ClusterEngine:
 
     @classmethod
     async def open(
-        cls, config: Config, address: tuple[str, int], stack: AsyncExitStack, on_lost: Callable[[BaseException], None]
+        cls,
+        config: Config,
+        address: tuple[str, int],
+        stack: AsyncExitStack,
+        on_lost: Callable[[BaseException], None],
+        *,
+        drained: bool = False,
     ) -> ClusterEngine:
         """Join the cluster and lead the lanes without a leader; `stack` undoes it.
 
         `address` is where others reach this broker. `on_lost` is called on the event loop when it has been declared
-        dead: it should shut down. Raises: StartupError.
+        dead: it should shut down. With `drained` it leads nothing. Raises: StartupError.
         """
         if config.cluster is None or config.objects is None:
             raise StartupError("a cluster needs both --cluster etcd://... and --objects s3://...")
@@ -91,12 +97,19 @@ class ClusterEngine:
         stack.push_async_callback(member.store.close)
         stack.push_async_callback(member.close)
         with _failing_the_start("the cluster cannot be read"):
+            if drained:
+                await until_answered(partial(keys.commit, leadership.alive, {DRAINS + leadership.incarnation: b""}))
             await until_answered(partial(claim, keys, objects))
             await member.open()
             member.store.epochs = decode_current(await member.meta.entries(ENTRY_KIND))
         for work in (member.run(), until_answered(member.store.report_missing)):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, config)
+
+    @property
+    def is_drained(self) -> bool:
+        """See `Engine.is_drained`."""
+        return self._member.membership.is_drained
 
     async def leave(self) -> None:
         """See `Engine.leave`."""

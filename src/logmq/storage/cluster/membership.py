@@ -88,11 +88,16 @@ class ClusterMembership:
                 self._suspicions.accuse(incarnation, announced)
 
     @property
+    def is_drained(self) -> bool:
+        """Whether this broker was drained in the last view."""
+        return self._view is not None and self._incarnation in self._view.drained
+
+    @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:
             return "etcd does not answer"
-        return "the object store cannot be written to" if self._store_watch.is_stalled else None
+        return "the object store cannot be used" if self._store_watch.is_stalled else None
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """See `Membership.on_change`."""

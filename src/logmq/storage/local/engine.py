@@ -81,6 +81,11 @@ class LocalEngine:
             facts.append(report_loss(loss, store.epochs.current))
         return cls(meta, store, membership, tuple(facts))
 
+    @property
+    def is_drained(self) -> bool:
+        """See `Engine.is_drained`. A single broker cannot be drained."""
+        return False
+
     async def leave(self) -> None:
         """See `Engine.leave`. There is no other broker to hand over to."""
 

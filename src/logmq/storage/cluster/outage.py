@@ -31,6 +31,7 @@ _log = logger(__name__)
 TEST_S = 2.0
 """How long a test of the store may take, with all its attempts."""
 _RETRY_S = 0.25
+_DELETE_TIMEOUT_S = 0.5
 _PROBE_SIZE = 8 * KIB
 """Several packets, since a broken network path may still carry short ones."""
 
@@ -108,5 +109,9 @@ class StoreWatch:
         with suppress(TimeoutError, ServiceTimeout):
             async with asyncio.timeout(TEST_S):
                 await until_answered(probe, _RETRY_S)
-                await objects.delete([name])
-        return objects.put_count > put_count and objects.get_count > get_count
+        has_written, has_read = objects.put_count > put_count, objects.get_count > get_count
+        if has_written:
+            with suppress(TimeoutError, ServiceTimeout):
+                async with asyncio.timeout(_DELETE_TIMEOUT_S):
+                    await objects.delete([name])
+        return has_written and has_read

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -34,8 +35,13 @@ async def probe(objects: Objects, url: str, *, to_read: bool = False) -> None:
             await objects.names("probe/")
             return
         await objects.put(name, _PROBE)
-        if await objects.get(name, 0, 1000) != _PROBE or await objects.names("probe/") == []:
-            raise StartupError(f"the object store at {url} did not return a test object that was just written to it")
+        try:
+            if await objects.get(name, 0, 1000) != _PROBE or await objects.names("probe/") == []:
+                raise StartupError(f"the object store at {url} did not return a test object that was just written")
+        except (StartupError, ServiceTimeout):
+            with suppress(ServiceTimeout):  # a broker that waits to rejoin would leave one with each attempt
+                await objects.delete([name])
+            raise
         await objects.delete([name])
     except (ServiceTimeout, ObjectMissing) as error:
         raise StartupError(f"the object store at {url} cannot be used: {error}") from error

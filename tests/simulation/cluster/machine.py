@@ -96,6 +96,9 @@ class Machine:
             self.link.freeze()
             await asyncio.sleep(random.uniform(1, 15))
             self.link.thaw()
+        elif ending == "lose" and self.link is not None:  # it crashes between an object and its transaction
+            self.link.loses_transactions = True
+            await asyncio.wait([life], timeout=1)
         elif ending == "stop" and self.member is not None:
             await asyncio.wait([asyncio.ensure_future(self._stop(self.member))], timeout=random.uniform(0, 30))
         if ending == "work" and not life.done():

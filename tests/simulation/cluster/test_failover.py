@@ -22,7 +22,7 @@ from tests.simulation.cluster.world import Faults, Link, World
 from logmq.model import Octets
 from logmq.peers import liveness
 from logmq.records import frames
-from logmq.storage.cluster.formats import BROKERS, LANES, STALLED, SUSPECTS, WAL, decode_head, lane_of
+from logmq.storage.cluster.formats import BROKERS, LANES, PROBES, STALLED, SUSPECTS, WAL, decode_head, lane_of
 from logmq.storage.cluster.outage import StoreWatch
 from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.services import hedging
@@ -212,6 +212,7 @@ async def a_broker_that_cannot_read_does_not_keep_lanes_that_it_took() -> None:
         cluster.crash(dead)
         await asyncio.sleep(12)
         assert cluster.longest_wait_s < 9
+        assert not [name for name in cluster.world.objects if name.startswith(PROBES)]
 
 
 async def no_lane_moves_while_the_store_is_down_for_all() -> None:

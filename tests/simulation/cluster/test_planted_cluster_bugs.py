@@ -274,7 +274,7 @@ def a_lane_is_begun_with_old_knowledge_of_topics(patch: pytest.MonkeyPatch) -> N
 
 
 PLANTED: dict[Plant, int] = {
-    a_lane_is_begun_with_old_knowledge_of_topics: 41,
+    a_lane_is_begun_with_old_knowledge_of_topics: 35,
     the_heads_are_read_before_the_dead_are_known: 14,
     lanes_are_taken_from_brokers_that_live: 3,
     lanes_are_given_away_with_commits_under_way: 2,
@@ -284,7 +284,7 @@ PLANTED: dict[Plant, int] = {
     a_change_of_topics_may_be_carried_out_twice: 18,
     heads_are_not_compared: 2,
     heads_are_not_taken: 8,
-    acknowledged_before_the_transaction: 30,
+    acknowledged_before_the_transaction: 2,
     a_lost_answer_is_taken_for_a_failure: 0,
     living_incarnations_are_collected: 3,
     names_are_used_again: 3,

@@ -124,7 +124,7 @@ class Link:
         self.random = random
         self.faults = faults
         self.is_store_cut_off = False
-        self.refuses_reads = False
+        self.refuses_reads = self.loses_transactions = False
         self.next_commit_delay_s = 0.0
         """How late the next write of a commit's object arrives."""
         self._open = asyncio.Event()
@@ -189,6 +189,8 @@ class Link:
     async def commit(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
+        if self.loses_transactions:
+            raise ServiceTimeout("the request was lost")
         expected, puts, gone = dict(expected), dict(puts), list(deletes)
         return await self._call(lambda: self.world.commit(expected, puts, gone))
 

@@ -78,13 +78,12 @@ def kill_until_replaced(stage: Stage, random: Random) -> None:
 
 
 def freeze_until_replaced(stage: Stage, random: Random) -> None:
-    """The broker wakes up after its lease has expired, and has to exit."""
+    """The broker wakes up after its lease has expired, and has to rejoin."""
     node = _victim(stage)
-    process = node.process
     with _frozen(node):
         stage.until(lambda: not stage.deployment.is_member(node), "the end of a lease")
         time.sleep(random.uniform(0, 3))
-    stage.until(lambda: node.process is not process, "the exit of a broker without a lease")
+    stage.until(lambda: stage.deployment.is_member(node), "the return of a broker without a lease")
 
 
 @contextmanager

@@ -16,7 +16,7 @@ loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md 
     kafka/             connections and requests in Kafka's protocol
     tasks.py           background tasks
 
-Users' pickles contain the module names of record.py and job_reports.py, so these two must not move.
+Users' pickles contain the module names of record.py, job_reports.py and buffer.py, so these must not move.
 
 This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is
 something else: the low-level client of the text protocol and HTTP, which has no retries or consumer groups.

@@ -9,7 +9,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,7 +23,9 @@ from tests.integration.python.test_jobs import counts, filled
 
 import logmq
 from logmq.api.kafka.direct_link import DirectLink
+from logmq.api.kafka.requests import INIT_PRODUCER_ID
 from logmq.api.session.runner import SessionThread
+from logmq.client.errors import ConnectionLost
 from logmq.testing import Broker
 
 DELAY_S = 0.4
@@ -263,6 +265,58 @@ def test_the_message_after_ctrl_c_is_not_taken_for_a_repetition(
     broker.delay(0)
     assert [topic.send(value).offset for value in (b"3", b"4", b"5")] == [3, 4, 5]
     assert values(log, name) == [b"0", b"1", b"2", b"3", b"4", b"5"]
+
+
+@pytest.mark.parametrize("kind", [TimeoutError, ConnectionError])
+def test_an_os_error_from_a_signal_handler_ends_the_send(
+    broker: Broker, log: logmq.Client, name: str, kind: type[OSError]
+) -> None:
+    """It is the program's own deadline, and not a failure of the connection that a retry could cure."""
+
+    def expire() -> None:
+        raise kind("my deadline")
+
+    topic = warmed_up(log, name)
+    broker.delay(DELAY_S)
+    with pytest.raises(kind, match="my deadline"), signalled(has_stored(broker, name, 3), expire):
+        topic.send(b"2")
+
+
+def test_close_waits_for_the_retry_of_another_threads_send(broker: Broker, log: logmq.Client, name: str) -> None:
+    topic = warmed_up(log, name)
+    broker.delay(30)
+    with ThreadPoolExecutor(2) as pool:
+        sending = pool.submit(topic.send, b"2")
+        until(has_stored(broker, name, 3))
+        closing = pool.submit(log.close)
+        assert not wait([closing], DELAY_S).done
+        broker.delay(0)
+        broker.cut_connections()
+        assert sending.result() == (0, 2)
+
+
+def test_a_refusal_after_a_lost_answer_leaves_the_outcome_unknown(broker: Broker, log: logmq.Client, name: str) -> None:
+    """The first attempt was stored before the topic's limit was lowered."""
+    topic = warmed_up(log, name)
+    broker.delay(30)
+    with ThreadPoolExecutor(1) as pool:
+        sending = pool.submit(topic.send, bytes(3000))
+        until(has_stored(broker, name, 3))
+        broker.delay(0)
+        broker.alter_topic(name, settings={"max.message.bytes": 2000})
+        broker.cut_connections()
+        assert isinstance(sending.exception(), logmq.OutcomeUnknown)
+
+
+def test_a_silent_connection_costs_only_one_attempt(broker: Broker, log: logmq.Client, name: str) -> None:
+    """The event loop does not wait again on its own connection, which a firewall may have dropped too."""
+    (link,) = warmed_up(log, name)._runner().session._direct.links._links.values()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        link = DirectLink(link.twin, link._watchdog, link._loop)
+        link._peer = silent.getsockname()
+        with pytest.raises(ConnectionLost, match="no answer"):
+            link.ask(INIT_PRODUCER_ID, {"timeout_ms": 0}, 0.05)
+    until(lambda: not link.twin.is_open)
 
 
 def test_a_signal_handler_can_send_and_close_in_the_middle_of_a_send(

@@ -31,3 +31,16 @@ def test_results_and_errors_of_an_earlier_version_can_be_unpickled() -> None:
     assert job == logmq.JobInfo("0-17", "ready", 0, None, None, None, None)
     assert (isinstance(refusal, logmq.UnknownTopic), refusal.code) == (True, "UNKNOWN_TOPIC")
     assert (type(error), type(closed)) == (logmq.UnknownTopic, logmq.BrokerClosed)
+
+
+def test_a_send_error_of_an_earlier_version_can_be_unpickled() -> None:
+    error = pickle.loads(
+        bytes.fromhex("""
+            800495e6000000000000008c136c6f676d712e636c69656e742e6572726f7273948c095f726573746f72656494939468008c0953
+            656e644572726f729493948c2c6d6573736167652031206661696c65643a206e6f3b2032206d6573736167657320776572652073
+            746f7265649485947d94288c0673746f726564948c106c6f676d712e6170692e627566666572948c075f53746f72656494939429
+            81947d94288c085f6e756d62657273948c086275696c74696e73948c0572616e67659493944b004b034b01879452948c095f6578
+            63657074656494284b01919475628c07756e6b6e6f776e9428919475879452942e
+        """)
+    )
+    assert (type(error), set(error.stored), error.unknown) == (logmq.SendError, {0, 2}, frozenset())

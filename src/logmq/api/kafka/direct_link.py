@@ -15,6 +15,7 @@ import socket
 import ssl
 import struct
 import sys
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -54,6 +55,7 @@ class DirectLink:
     """
 
     def __init__(self, twin: KafkaLink, watchdog: Watchdog, loop: asyncio.AbstractEventLoop) -> None:
+        self.twin = twin
         self.address, self._peer = twin.address, twin.peer
         self._watchdog = watchdog
         self._loop = loop
@@ -103,6 +105,10 @@ class DirectLink:
             self._write(connection, framed(key, version, correlation, _CLIENT_ID, body), wait)
             response = self._read(connection, correlation, wait)
         except OSError as error:
+            if _is_from_the_program(error):
+                raise
+            if monotonic() >= wait.since_s + timeout_s:  # a firewall that has dropped this one has dropped both
+                self._on_loop(self.twin.close)
             self.end(str(error))
             raise connection_lost(self.address, self._end_reason) from None
         self.is_busy = False
@@ -126,7 +132,7 @@ class DirectLink:
                     raise ConnectionRefusedError("the login was refused")
         except BaseException as error:
             self.end("it could not be opened")
-            if isinstance(error, OSError | ConnectionLost):
+            if isinstance(error, OSError | ConnectionLost) and not _is_from_the_program(error):
                 raise CannotConnect(str(address), str(error)) from None
             raise
         return connection
@@ -204,6 +210,7 @@ class DirectLinks:
         try:
             if (link := self._links.get(twin.address)) is None:
                 link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
+            link.twin = twin
             if not (is_usable := link.is_usable()):
                 self.rest()
         finally:
@@ -222,6 +229,13 @@ class DirectLinks:
         for link in list(links.values()):
             if not (lets_finish and self._turn.locked()):
                 link.end("this program closed it")
+
+
+def _is_from_the_program(error: BaseException) -> bool:
+    """Whether a signal handler of the program has raised this error, as one that enforces a deadline does."""
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    return getattr(error, "errno", None) is None and package not in {"logmq", "socket", "ssl"}
 
 
 def _may_block() -> bool:

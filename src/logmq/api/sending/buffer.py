@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
 
 from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.buffer import _Stored
 from logmq.api.sending.sender import Sender
 from logmq.api.tasks import Changes
 from logmq.client.errors import OutcomeUnknown, SendError
@@ -176,27 +176,3 @@ class SendBuffer:
         if not self._unanswered_count and not self._added and self._failure is None:
             self._unfinished.discard(self)
         self._changes.notify()
-
-
-class _Stored(AbstractSet[int]):
-    """The numbers below `end` except some, without memory for each."""
-
-    def __init__(self, end: int, excepted: frozenset[int]) -> None:
-        self._numbers = range(end)
-        self._excepted = excepted
-
-    def __contains__(self, number: object) -> bool:
-        return number in self._numbers and number not in self._excepted
-
-    def __iter__(self) -> Iterator[int]:
-        return (number for number in self._numbers if number not in self._excepted)
-
-    def __len__(self) -> int:
-        return len(self._numbers) - len(self._excepted)
-
-    def __repr__(self) -> str:
-        return f"<{len(self)} of the numbers from 0 to {len(self._numbers) - 1}>"
-
-    @classmethod
-    def _from_iterable(cls, numbers: Any) -> frozenset[Any]:  # for the operators of a set
-        return frozenset(numbers)

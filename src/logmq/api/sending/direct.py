@@ -7,6 +7,8 @@ loop repeats the same batch with the same producer id, and the next attempt here
 from __future__ import annotations
 
 import struct
+import time
+from threading import get_ident
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, encode_batch
@@ -21,6 +23,9 @@ from logmq.api.sending.sender import SEQUENCE_MASK, FailedAttempt
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.clock import monotonic
 
+_POLL_S = 0.005
+_HANDOVER_MAX_S = 1.0
+
 
 class DirectSender:
     """Sends one message at a time. Create it on the event loop; then it is thread-safe."""
@@ -32,6 +37,8 @@ class DirectSender:
         """None during an attempt, so that an interruption retires it as a failure does."""
         self._sequences: dict[tuple[str, int], int] = {}
         self._prepared: dict[tuple[str, int], PreparedProduce] = {}
+        self.call: tuple[int, Outgoing] | None = None
+        """The thread and the message of a send that is under way here, or on its way to the event loop."""
         self.links = DirectLinks(cluster.watchdog)
 
     def send(self, route: Route, message: Outgoing) -> Receipt | FailedAttempt | None:
@@ -40,13 +47,25 @@ class DirectSender:
         if partition is None or (link := self.links.acquire(self._cluster.links.open(route.leader(partition)))) is None:
             return None
         try:
+            self.call = get_ident(), message
             route.turn += 1
             outcome = self._attempt(link, route, partition, message)
             if type(outcome) is FailedAttempt:
                 self.links.rest()
+            else:
+                self.call = None
             return outcome
+        except BaseException:
+            self.call = None
+            raise
         finally:
             self.links.release()
+
+    def wait_for_other_thread(self) -> None:
+        """Block until another thread's send has its answer, or has reached the event loop. Call it before closing."""
+        call, deadline_s = self.call, monotonic() + self._timeout_s + _HANDOVER_MAX_S
+        while call is not None and call is self.call and call[0] != get_ident() and monotonic() < deadline_s:
+            time.sleep(_POLL_S)
 
     def _attempt(self, link: DirectLink, route: Route, partition: int, message: Outgoing) -> Receipt | FailedAttempt:
         began_s, key = monotonic(), (route.topic, partition)

@@ -486,6 +486,7 @@ class Sender:
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
                 self._retire(lane)
+                _fail(_emptied(batch), OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
             lane.retry = None
             _fail(batch, error)
             return None

@@ -131,7 +131,11 @@ class SessionThread:
 
     def close(self, *, flush: bool = True) -> None:
         """Close the session and end the thread. A forked process leaves both to its parent. Raises: SendError."""
-        if self._is_closing or os.getpid() != self._process:
+        if os.getpid() != self._process:
+            return
+        if flush and self.can_wait and not self._is_closing:
+            self.session.wait_for_direct_send()
+        if self._is_closing:
             return
         self._is_closing = True
         with suppress(RuntimeError):

@@ -93,9 +93,13 @@ class ClientSession:
             return None
         return self._direct.send(route, message)
 
+    def wait_for_direct_send(self) -> None:
+        """Block until `close` would wait for the send that another thread is making. Not for the event loop."""
+        self._direct.wait_for_other_thread()
+
     async def resume(self, message: Outgoing, attempt: FailedAttempt) -> Receipt:
         """Finish what `send_directly` has begun; returns the message's place once it is durable."""
-        sender = self._new_sender()
+        sender, self._direct.call = self._new_sender(), None
         self._resuming.add(sender)
         try:
             return await self._outcome(message, sender, partial(sender.resume, message, attempt))

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         AsyncTransaction,
     )
     from logmq.api.client import Buffer, Client, Subscription, Topic, Transaction
-    from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, WorkerInfo
+    from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, ScheduleInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
     from logmq.api.jobs.blocking import Job, Jobs, Queue, Worker
     from logmq.api.log import Log
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
         GroupInUse,
         InvalidConfig,
         InvalidGroupName,
+        InvalidSchedule,
         InvalidSetting,
         InvalidTopicName,
         JobFinished,
@@ -71,6 +72,7 @@ if TYPE_CHECKING:
         UnknownJob,
         UnknownPartition,
         UnknownQueue,
+        UnknownSchedule,
         UnknownTopic,
         UnreadableBatch,
         WrongJobState,
@@ -81,12 +83,13 @@ __all__ = [
     "AsyncTransaction", "AsyncWorker", "AuthenticationFailed", "Broker", "BrokerClosed", "Buffer", "CannotConnect",
     "Client", "ClientClosed", "ClientError", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse",
     "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
-    "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "Jobs", "LockLost", "Log", "LogMQError",
-    "Message", "MessageTooLarge", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange", "OutcomeUnknown",
-    "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings",
-    "Receipt", "Record", "RequestError", "SendError", "ServerError", "StartupError", "Subscription", "TimedOut",
-    "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup", "UnknownJob", "UnknownPartition",
-    "UnknownQueue", "UnknownTopic", "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__",
+    "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "Jobs", "LockLost", "Log",
+    "LogMQError", "Message", "MessageTooLarge", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange",
+    "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Queue", "QueueInfo",
+    "QueueSettings", "Receipt", "Record", "RequestError", "ScheduleInfo", "SendError", "ServerError", "StartupError",
+    "Subscription", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup", "UnknownJob",
+    "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic", "UnreadableBatch", "Worker", "WorkerInfo",
+    "WrongJobState", "__version__",
 ]  # fmt: skip
 
 _MODULES = {
@@ -94,7 +97,7 @@ _MODULES = {
     "logmq.api.client": "Buffer Client Subscription Topic Transaction",
     "logmq.api.jobs.asynchronous": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
     "logmq.api.jobs.blocking": "Job Jobs Queue Worker",
-    "logmq.api.job_reports": "JobInfo QueueInfo QueueSettings WorkerInfo",
+    "logmq.api.job_reports": "JobInfo QueueInfo QueueSettings ScheduleInfo WorkerInfo",
     "logmq.api.log": "Log",
     "logmq.api.record": "GroupInfo GroupPartitionInfo PartitionInfo Receipt Record TopicInfo",
     "logmq.client.errors": (
@@ -109,6 +112,7 @@ _MODULES = {
         " InvalidSetting InvalidTopicName LogMQError MessageTooLarge NotAuthenticated NotAuthorized"
         " OffsetOutOfRange RequestError StartupError TopicExists UnknownGroup UnknownPartition UnknownTopic"
         " UnreadableBatch GroupInUse JobFinished LockLost UnknownJob UnknownQueue WrongJobState"
+        " InvalidSchedule UnknownSchedule"
     ),
 }
 _PLACES = {name: module for module, names in _MODULES.items() for name in names.split()}

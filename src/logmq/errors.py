@@ -14,6 +14,7 @@
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
     │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState
+    │   ├── InvalidSchedule, UnknownSchedule, TooManySchedules
     │   └── OffsetOutOfRange
     ├── RetriableError          nothing was stored: the same request may work later
     │   ├── NotLeader           ask the leader
@@ -230,6 +231,28 @@ class InvalidQuota(RequestError):
     def too_many(cls, limit: int) -> InvalidQuota:
         """The limit on the number of quotas is reached."""
         return cls(f"quota limit reached ({limit}); remove some quotas, or set a default for all users")
+
+
+class InvalidSchedule(RequestError):
+    """A schedule's name, cron expression, time zone or interval is invalid, or its topic cannot store headers."""
+
+    def __init__(self, reason: str, field: str) -> None:
+        super().__init__(reason)
+        self.field = field
+
+
+class UnknownSchedule(RequestError):
+    """The topic has no schedule with this name."""
+
+    def __init__(self, topic: str, name: str) -> None:
+        super().__init__(f"topic {topic!r} has no schedule {name!r}")
+
+
+class TooManySchedules(RequestError):
+    """The number or the total size of schedules has reached its limit."""
+
+    def __init__(self, limit: str) -> None:
+        super().__init__(f"schedule limit reached ({limit}); delete schedules that are no longer needed")
 
 
 class OffsetOutOfRange(RequestError):

@@ -802,3 +802,30 @@ clients give up after 30."""
 
 ROUTE_RETRY_S = 0.1
 """Time between two checks for a new leader, unless a change is announced before."""
+
+# -- schedules ---------------------------------------------------------------------------------------------------------
+
+SCHEDULES_MAX = 50_000
+"""Schedules of a broker or a cluster. One broker keeps them all in memory."""
+
+SCHEDULES_SIZE_MAX = 16 * MIB
+"""Bytes of all schedules as they are stored. A snapshot of their table is one append."""
+
+SCHEDULE_MESSAGE_SIZE_MAX = 64 * KIB
+"""Bytes of the key, value and headers of a schedule's message."""
+
+SCHEDULE_CRON_SIZE_MAX = 500
+"""Characters of a cron expression: enough to list every minute, hour and day."""
+
+SCHEDULE_INTERVAL_MIN_MS = 1000
+SCHEDULE_INTERVAL_MAX_MS = 366 * 86_400_000
+"""The time between two ticks. Each one is a commit."""
+
+SCHEDULES_LISTED_MAX = 1000
+"""Schedules in one page of a list, which takes about 2 ms."""
+
+SCHEDULE_RETRY_S = 1.0
+"""The wait before a tick that could not be sent is tried again."""
+
+SCHEDULE_CLOCK_CHECK_S = 5.0
+"""The longest sleep before the next tick. Timers do not notice when the date is set forward or the machine resumes."""

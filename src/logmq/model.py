@@ -29,7 +29,12 @@ TRANSACTIONS_TOPIC = "__transaction_state"
 QUEUES_TOPIC = "__share_group_state"
 """The state of work queues. Without this topic there has never been one."""
 
-INTERNAL_TOPICS = frozenset({OFFSETS_TOPIC, "__durable_streams", "__migration", QUEUES_TOPIC, TRANSACTIONS_TOPIC})
+SCHEDULES_TOPIC = "__logmq_schedules"
+"""The schedules of all topics. Without this topic there has never been one."""
+
+INTERNAL_TOPICS = frozenset(
+    {OFFSETS_TOPIC, "__durable_streams", "__migration", QUEUES_TOPIC, SCHEDULES_TOPIC, TRANSACTIONS_TOPIC}
+)
 """The topics that belong to the broker. Other names that begin with `__` are free, as in Kafka: Debezium, Strimzi and
 Cruise Control use some."""
 

@@ -23,6 +23,7 @@ _STATUS = re.compile(rb"HTTP/1\.1 ([0-9]{3}) ")
 
 async def _prepare(staged: Stage) -> Callable[[bytes], Awaitable[None]]:
     service = HttpService(cast(BrokerCore, staged.broker), no_security(), staged.config, staged.clock)
+    await staged.broker.start_schedules(no_security())
     await staged.broker.topics.create("t", format=Format.BATCH, partition_count=2)
     await staged.broker.queues.open("w", "t")
 

@@ -464,6 +464,31 @@ export interface components {
             receipts?: string[] | null;
             lock_ms?: number | null;
         };
+        SchedulePage: {
+            schedules: components["schemas"]["ScheduleAnswer"][];
+            next: string | null;
+        };
+        ScheduleAnswer: {
+            topic: string;
+            name: string;
+            cron: string | null;
+            timezone: string | null;
+            every_ms: number | null;
+            next_tick_ms: number;
+            last_tick_ms: number | null;
+            owner: string;
+            problem: string | null;
+        };
+        NewSchedule: {
+            cron?: string | null;
+            timezone?: string | null;
+            every_ms?: number | null;
+            value?: unknown;
+            key?: unknown;
+            headers?: {
+                [key: string]: string | components["schemas"]["Base64"] | null;
+            } | components["schemas"]["Header"][] | null;
+        };
         RulesAnswer: {
             enforced: boolean;
             rules: components["schemas"]["RuleFields"][];

@@ -25,6 +25,7 @@ from logmq.client.errors import ClientClosed, OutcomeUnknown
 from logmq.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
+    from logmq.api.job_reports import ScheduleInfo
     from logmq.api.jobs.blocking import Jobs
 
 T = TypeVar("T")
@@ -271,6 +272,46 @@ class Topic(TopicHandle[T]):
 
         options = JobOptions(group, timeout, prefetch, lock_time, name, raise_errors)
         return Jobs(options, self._codec, self._runner)
+
+    def schedule(
+        self,
+        name: str,
+        value: T | None,
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        timezone: str | None = None,
+        key: Key | None = None,
+        headers: Headers | None = None,
+    ) -> ScheduleInfo:
+        """Make the broker send a message to this topic at regular times, and return the schedule once it is durable.
+
+            reports.schedule("nightly", {"kind": "sales"}, cron="0 3 * * *", timezone="Europe/Berlin")
+
+        - `name` identifies the schedule within the topic. An existing schedule with that name is replaced. Its next
+          tick stays as it is unless the timing changes, so every process of an application can call this at start-up.
+        - `cron` is an expression with five fields, and `timezone` an IANA name for it; UTC by default.
+        - `every` (seconds or a `timedelta`) is an interval instead. The first tick comes one interval from now.
+        - `value`, `key` and `headers` are the same as for `send`.
+
+        Each tick appends one message, with the headers `logmq-schedule` (the name) and `logmq-schedule-time` (the
+        scheduled time in milliseconds since 1970). After downtime, one message is sent for all missed ticks.
+
+        Raises `InvalidSchedule` for an invalid name, expression, time zone or interval, `TypeError` for an argument of
+        the wrong type, and another `RequestError` such as `MessageTooLarge` if the broker rejects the message.
+        """
+        runner = self._runner()
+        return runner.call(self._schedule_admin(runner.session).set(name, value, cron, every, timezone, key, headers))
+
+    def schedules(self) -> list[ScheduleInfo]:
+        """Return the schedules of this topic, sorted by name. A topic that does not exist has none."""
+        runner = self._runner()
+        return runner.call(self._schedule_admin(runner.session).all())
+
+    def delete_schedule(self, name: str) -> None:
+        """Delete a schedule. The messages that it has sent stay. Raises `UnknownSchedule` if it does not exist."""
+        runner = self._runner()
+        runner.call(self._schedule_admin(runner.session).delete(name))
 
     def _open(self, plan: ReadPlan, group: str | None, auto_commit: bool) -> Subscription[T]:
         runner = self._runner()

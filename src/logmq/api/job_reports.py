@@ -1,4 +1,4 @@
-"""What the API returns about queues: their counts, their jobs and their settings."""
+"""What the API returns about queues (their counts, jobs and settings) and about schedules."""
 
 from __future__ import annotations
 
@@ -88,6 +88,24 @@ class QueueSettings:
     """Whether retention and compaction wait for unfinished jobs."""
     start: str
     """Where a new queue starts in its topic: `"earliest"`, `"latest"`, or a time ago such as `"by_duration:PT1H"`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleInfo:
+    """A schedule of a topic, which has either `cron` and `timezone`, or `every`.
+
+    `last_tick` is the time for which its latest message was scheduled. Ticks are written with the rights of `owner`.
+    `problem` says why it cannot send them at the moment, and is `None` if all is well.
+    """
+
+    name: str
+    cron: str | None
+    timezone: str | None
+    every: timedelta | None
+    next_tick: datetime
+    last_tick: datetime | None
+    owner: str
+    problem: str | None
 
 
 class SettingChanges(TypedDict, total=False):

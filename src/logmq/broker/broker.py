@@ -34,7 +34,7 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.metrics import Metrics
-from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
+from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Membership, Meta
 
 if TYPE_CHECKING:
@@ -42,6 +42,8 @@ if TYPE_CHECKING:
     from logmq.broker.producing.placement import KeyPlacement
     from logmq.broker.queues.queues import Queues
     from logmq.broker.queues.users import QueueUsers
+    from logmq.broker.schedules.scheduler import ScheduleOwners
+    from logmq.broker.schedules.schedules import Schedules
     from logmq.broker.streams.streams import Streams
 
 _REFRESH_TIME_MAX_S = 3.0
@@ -72,6 +74,7 @@ class BrokerCore(TopicLogs):
         self.producer_ids = ProducerIds(meta, clock, self._known_producer_ids)
         self.queue_users: QueueUsers | None = None
         """None until the server has loaded the users, which it does for the first client."""
+        self._schedule_owners: ScheduleOwners | None = None
         self.queue_registry = QueueRegistry(meta)
         """Which groups have queues, and for which topics."""
         router, settings = cluster.router, GroupSettings(meta, config, self.queue_registry)
@@ -139,6 +142,8 @@ class BrokerCore(TopicLogs):
 
     async def stop(self) -> None:
         """Store what the queues have pending, and stop their background work. Call it before the store is closed."""
+        if "schedules" in vars(self):
+            await self.schedules.coordinators.close()
         if "queues" in vars(self):
             await self.queues.stop()
 
@@ -200,10 +205,37 @@ class BrokerCore(TopicLogs):
 
         return Streams(self, self._own_store, self.drop_topic, self._clock)
 
+    # -- schedules ---------------------------------------------------------------------------------------------------
+
+    @property
+    def has_schedules(self) -> bool:
+        """Whether a schedule was ever set."""
+        return SCHEDULES_TOPIC in self.topics.names()
+
+    async def start_schedules(self, owners: ScheduleOwners) -> None:
+        """Start to send ticks, once the users are loaded. Raises: DiskFull, Unavailable."""
+        self._schedule_owners = owners
+        if self.cluster.router is not None:
+            self.cluster.router.serve(self.schedules)
+        if not self.alone or self.has_schedules:
+            await self.schedules.coordinators.start()
+
+    @cached_property
+    def schedules(self) -> Schedules:
+        """The schedules, after `start_schedules`. A single broker loads them with the first one."""
+        from logmq.broker.schedules.scheduler import ScheduleServices  # noqa: PLC0415
+        from logmq.broker.schedules.schedules import Schedules  # noqa: PLC0415
+
+        assert self._schedule_owners is not None
+        services = ScheduleServices(
+            self, self._clock, self._schedule_owners, lambda: self.key_placement, self.producer_ids.next
+        )
+        return Schedules(services, self._own_store)
+
     # -- topics -------------------------------------------------------------------------------------------------------
 
     async def drop_topic(self, name: str) -> None:
-        """Delete a topic with its queues, its automatic dead-letter topics and the offsets committed for it.
+        """Delete a topic with its queues, automatic dead-letter topics, schedules and the offsets committed for it.
 
         Raises: as `Topics.drop`.
         """
@@ -211,6 +243,9 @@ class BrokerCore(TopicLogs):
         await self._drop_letters(name)  # first, since after a crash nothing would tell that they have to go
         await self.topics.drop(name)
         await self.group_admin.forget_topic(name)
+        if self.has_schedules:
+            with suppress(LogMQError):  # schedules that are left behind send nothing, and report why
+                await self.schedules.forget_topic(name)
         if len(self.queue_registry):
             await self.queues.tidy(name)
         await self._drop_letters(name)  # those of jobs that failed meanwhile

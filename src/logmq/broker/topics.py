@@ -312,6 +312,14 @@ class Topics:
             await self._meta.finish_drop(name)
 
 
+def may_have_had_id(topic: TopicMetadata, topic_id: int) -> bool:
+    """Whether this may be the topic that had the id, rather than one that a client has created in its place.
+
+    Its id has changed if it was found by its files, or if Meta is an older copy: a new topic never has a lower one.
+    """
+    return topic.is_found or topic.id <= topic_id
+
+
 def _is_same(topic: TopicMetadata, other: TopicMetadata | None) -> bool:
     """Whether `other` is this very topic, not a new one of the same name."""
     return other is not None and other.id == topic.id

@@ -29,6 +29,7 @@ COMMANDS = {
     "produce": "Send a message, or each line of a file or standard input.",
     "consume": "Print the messages of a topic.",
     "work": "Run a command for each job in a queue.",
+    "schedule": "List, set and delete schedules, which send periodic messages.",
     "top": "Show live throughput, the busiest topics and consumer lag.",
     "bench": "Benchmark a broker's throughput and latency.",
     "dump": "Show the contents of a data directory's files, without a broker.",

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.errors import DiskFull, LogMQError
+from logmq.errors import DiskFull, LogMQError, UnknownUser
 from logmq.limits import SECURITY_RELOAD_INTERVAL_S
 from logmq.log_relay import logger
 from logmq.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
@@ -121,6 +121,16 @@ class Security:
         """Whether a principal at this address may read one topic and write to the other."""
         may = self._access_of(Principal.parse(user), address).may
         return may(Operation.READ, ResourceType.TOPIC, source) and may(Operation.WRITE, ResourceType.TOPIC, target)
+
+    def check_write(self, user: str, address: str, topic: str, *, is_user: bool) -> None:
+        """Check that a principal at this address may write to a topic; with `is_user`, also that it still exists.
+
+        Raises: NotAuthorized, UnknownUser.
+        """
+        principal = Principal.parse(user)
+        if self.required and is_user and self.users.get(principal.name) is None:
+            raise UnknownUser(principal.name)
+        self._access_of(principal, address).require(Operation.WRITE, ResourceType.TOPIC, topic)
 
     def charge_produce(self, user: str, size: int) -> float:
         """Charge so many bytes to a principal's produce quota. Returns the seconds until its debt is paid off."""

@@ -52,6 +52,7 @@ class Reception:
         security = await Security.open(engine.meta, config, clock)
         stack.callback(security.close)
         broker.queue_users = security
+        await broker.start_schedules(security)
         broker.metrics.logins = security.metrics
         broker.metrics.quotas, broker.metrics.audit = security.quotas.metrics, security.audit.metrics
         if config.cluster is not None:

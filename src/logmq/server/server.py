@@ -154,7 +154,7 @@ class Server:
 
         clients = Clients(sockets, open_reception)
         stack.push_async_callback(clients.close)  # also after an error: sockets must not close while they are watched
-        if self._host.expects_clients or config.cluster is not None:
+        if self._host.expects_clients or config.cluster is not None or broker.has_schedules:  # ticks need the users
             await clients.prepare()
         return sockets, engine, broker, clients
 

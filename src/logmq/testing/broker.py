@@ -85,6 +85,8 @@ class Broker(embedded.Broker):
         Timers that become due fire in the background: sessions and transactions time out, and the next retention check
         deletes expired messages. Your program's own clock does not change.
 
+        Each schedule that has become due sends one message before it returns, for its latest tick, as after downtime.
+
         When it returns, the jobs whose delay or back-off has passed are ready. A running job stays with its worker if
         that renews its locks by itself and is still connected, as with `Topic.jobs` and `logmq work`. Other locks
         expire when their time has passed.

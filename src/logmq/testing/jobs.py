@@ -1,4 +1,4 @@
-"""What moving time means for queues.
+"""What moving time means for queues and schedules.
 
 A worker of the Python API renews its locks by its own clock, which does not move. Had the time really passed, it would
 have renewed them, so their ends move along with the broker's clock. The locks of all other workers expire.
@@ -20,9 +20,10 @@ def connected_workers(broker: BrokerCore) -> set[str]:
 
 
 async def move_time(broker: BrokerCore, move: Callable[[], None], seconds: float, alive: Collection[str]) -> None:
-    """Call `move`, and return when all queues have caught up. The workers that are `alive` keep their locks."""
+    """Call `move`, and return when schedules and queues have caught up. Workers that are `alive` keep their locks."""
     if not len(broker.queue_registry):
         move()
+        await _send_ticks(broker)
         return
     await _catch_up(broker)  # messages that were sent before the move are read by the old time
     alive = {*alive, *connected_workers(broker)}
@@ -31,7 +32,14 @@ async def move_time(broker: BrokerCore, move: Callable[[], None], seconds: float
             if lock.worker in alive:
                 lock.expires_s += seconds
     move()
+    await _send_ticks(broker)
     await _catch_up(broker)
+
+
+async def _send_ticks(broker: BrokerCore) -> None:
+    if broker.has_schedules:
+        for scheduler in broker.schedules.coordinators.all().values():
+            await scheduler.catch_up()
 
 
 async def expire_locks(broker: BrokerCore) -> None:

@@ -25,10 +25,11 @@ from tests.faults.together.workloads.celery_tasks import CeleryTasks
 from tests.faults.together.workloads.logs import Logs
 from tests.faults.together.workloads.new_topics import NewTopics
 from tests.faults.together.workloads.queues import Queues
+from tests.faults.together.workloads.schedules import Schedules
 from tests.faults.together.workloads.table import Table
 from tests.faults.together.workloads.transactions import Transactions
 
-WORKLOADS: list[type[Workload]] = [CeleryTasks, Logs, Transactions, Table, Queues, NewTopics]
+WORKLOADS: list[type[Workload]] = [CeleryTasks, Logs, Transactions, Table, Queues, Schedules, NewTopics]
 _SHOWN_MAX = 12
 
 

@@ -23,6 +23,7 @@ import { Messages } from "./messages";
 import { Readers } from "./readers";
 import { Partitions } from "./partitions";
 import { Produce, type Draft } from "./produce";
+import { Schedules } from "./schedules";
 import { TopicSettings } from "./topic-settings";
 
 const REFRESH_MS = 3000;
@@ -79,12 +80,14 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
                 current: tab === "partitions",
               },
               { href: link("topics", name, "groups"), title: "Groups", current: tab === "groups" },
+              { href: link("topics", name, "schedules"), title: "Schedules", current: tab === "schedules" },
               { href: link("topics", name, "settings"), title: "Settings", current: tab === "settings" },
             ]}
           />
           {tab === "messages" && <Messages key={`${visit} ${emptied.value}`} topic={topic} query={query} onDraft={(value) => (draft.value = value)} />}
           {tab === "partitions" && <Partitions topic={topic} onChange={reload} />}
           {tab === "groups" && <Readers topic={topic} />}
+          {tab === "schedules" && <Schedules topic={topic} />}
           {tab === "settings" && <TopicSettings topic={topic} onChange={reload} />}
         </>
       )}

@@ -25,6 +25,11 @@ class RetryingCaller:
         self._cluster = cluster
         self._retry = cluster.retry(action)
 
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether an attempt without a response may have made a change."""
+        return self._retry.in_doubt
+
     async def call(self, request: HttpRequest[A]) -> A:
         """Send a request that is safe to repeat, and return its response.
 

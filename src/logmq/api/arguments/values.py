@@ -65,6 +65,10 @@ class ValueCodec:
             partition = check_count(partition, "partition")
         return Outgoing(owner, 0, key, body, now_ms if timestamp is None else _ms(timestamp), partition)
 
+    def encode(self, value: Any) -> bytes:
+        """A value of the topic's type as bytes. Raises: TypeError, ValueError."""
+        return self._encode(value)
+
     def typed(self, record: Record[Any]) -> Record[Any]:
         """The record, whose value is bytes, with a value of the topic's type."""
         raw = record.value
@@ -135,6 +139,14 @@ def _header_pairs(headers: object) -> Sequence[tuple[Any, Any]]:
     if not isinstance(headers, list | tuple) or not all(isinstance(one, tuple) and len(one) == 2 for one in headers):
         raise TypeError(f"headers must be a dict or a list of (name, value) tuples, not {type(headers).__name__}")
     return headers
+
+
+def header_bytes(headers: object) -> list[tuple[str, bytes | None]]:
+    """The `headers` argument as pairs with bytes as their values. Raises: TypeError."""
+    return [
+        (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
+        for name, value in _header_pairs(headers)
+    ]
 
 
 def _headers(headers: object) -> bytes:

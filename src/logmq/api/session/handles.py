@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from operator import call
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
@@ -20,6 +20,9 @@ from logmq.api.sending.transactions import Draft
 from logmq.api.session.session import ClientSession
 from logmq.arguments import check_count, checked
 from logmq.client.errors import ClientClosed
+
+if TYPE_CHECKING:
+    from logmq.api.admin.schedules import ScheduleAdmin
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -68,6 +71,11 @@ class TopicHandle(Generic[T]):
         if partition is not None:
             partition = check_count(partition, "partition")
         return ReadPlan(self.name, partition, positions.parse(start, "start", self._codec.now_ms()), None)
+
+    def _schedule_admin(self, session: ClientSession) -> ScheduleAdmin:
+        from logmq.api.admin.schedules import ScheduleAdmin  # noqa: PLC0415 - most programs only send and read
+
+        return ScheduleAdmin(session.admin, self._codec)
 
     def _typed(self, record: Record[Any] | None) -> Record[T] | None:
         return None if record is None else self._codec.typed(record)

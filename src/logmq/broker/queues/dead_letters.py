@@ -25,8 +25,8 @@ from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letter_topics import dead_letter_topic, is_name_taken, settings_for
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
-from logmq.broker.queues.recovery import may_have_had_id
 from logmq.broker.queues.state import Buried, Destination, Failure, Move, Moving
+from logmq.broker.topics import may_have_had_id
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import (
     Damaged,

@@ -12,19 +12,12 @@ from logmq.broker.queue_registry import Registration
 from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.state import Anchor, QueueState, SettingsCopy, Sought
 from logmq.broker.queues.state_log import StateLog
+from logmq.broker.topics import may_have_had_id
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 
 _log = logger(__name__)
-
-
-def may_have_had_id(topic: TopicMetadata, topic_id: int) -> bool:
-    """Whether this may be the topic that had the id, rather than one that a client has created in its place.
-
-    Its id has changed if it was found by its files, or if Meta is an older copy: a new topic never has a lower one.
-    """
-    return topic.is_found or topic.id <= topic_id
 
 
 async def restore_settings(

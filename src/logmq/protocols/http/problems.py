@@ -188,6 +188,9 @@ _TABLE: Mapping[type[errors.LogMQError], tuple[int, str]] = {
     errors.LockLost: (409, "LOCK_LOST"),
     errors.JobFinished: (409, "JOB_FINISHED"),
     errors.WrongJobState: (409, "WRONG_JOB_STATE"),
+    errors.InvalidSchedule: (400, "INVALID_SCHEDULE"),
+    errors.UnknownSchedule: (404, "UNKNOWN_SCHEDULE"),
+    errors.TooManySchedules: (409, "TOO_MANY_SCHEDULES"),
     errors.MessageTooLarge: (413, "MESSAGE_TOO_LARGE"),
     errors.InvalidTimestamp: (400, "INVALID_TIMESTAMP"),
     errors.KeyMissing: (400, "KEY_MISSING"),
@@ -246,7 +249,7 @@ def field_of(error: errors.LogMQError) -> str | None:
     """The input at fault, as far as the error itself says it."""
     if isinstance(error, errors.InvalidSetting):
         return f"settings.{error.name}"
-    return error.field if isinstance(error, errors.ValuesOnly) else _FIELDS.get(type(error))
+    return error.field if isinstance(error, errors.ValuesOnly | errors.InvalidSchedule) else _FIELDS.get(type(error))
 
 
 def problem_of(error: errors.LogMQError, field: str | None = None) -> Problem:

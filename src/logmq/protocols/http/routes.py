@@ -23,6 +23,7 @@ from logmq.protocols.http.handlers import (
     quotas,
     records,
     rest_proxy,
+    schedules,
     search,
     stream,
     topics,
@@ -41,6 +42,7 @@ from logmq.wire.http import groups as group_calls
 from logmq.wire.http import producing as produce_calls
 from logmq.wire.http import queues as queue_calls
 from logmq.wire.http import records as record_calls
+from logmq.wire.http import schedules as schedule_calls
 from logmq.wire.http import topics as topic_calls
 from logmq.wire.http import transactions as transaction_calls
 from logmq.wire.http import workers as worker_calls
@@ -157,6 +159,13 @@ API_ROUTES: Sequence[ApiRoute] = (
         action="jobs.retry", problems=(404, 409)),
     ApiRoute(queue_calls.CANCEL_JOBS, queues.cancel_jobs, "Cancel jobs that are not running", "Queues", rights=_WORK,
         action="jobs.cancel", problems=(403, 404, 409)),
+    ApiRoute(schedule_calls.LIST_SCHEDULES, schedules.list_schedules, "List schedules", "Schedules",
+        rights=needs(remark="lists only those with describe topic")),
+    ApiRoute(schedule_calls.SET_SCHEDULE, schedules.set_schedule, "Create or replace a schedule", "Schedules",
+        rights=needs("write topic", remark="and create if it is new"), action="schedule.set",
+        problems=(403, 404, 409, 413, 429, 507), quota="produce"),
+    ApiRoute(schedule_calls.DELETE_SCHEDULE, schedules.delete_schedule, "Delete a schedule", "Schedules",
+        rights=needs("write topic"), action="schedule.delete", status=204, problems=(404,)),
     ApiRoute(access_calls.LIST_RULES, acls.list_rules, "List access rules", "Access", rights=needs("describe cluster")),
     ApiRoute(access_calls.ADD_RULES, acls.add_rules, "Add access rules", "Access", rights=needs("alter cluster"),
         action="acl.change", audited_by_handler=True, status=201, problems=(403, 409)),

@@ -52,6 +52,7 @@ async def http_stage(directory: Path, **settings: Any) -> AsyncIterator[HttpStag
     """A broker on an empty directory, with these settings."""
     config = replace(Config(data_dir=directory, sync=SyncMode("never")), **settings)
     async with stage(directory, config) as made:
+        await made.broker.start_schedules(made.security)
         context = HttpContext(cast(BrokerCore, made.broker), made.security, config, made.clock)
         transport = httpx.ASGITransport(app=cast(Any, make_app(context)))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:

@@ -72,6 +72,7 @@ async def opened(directory: Path) -> AsyncIterator[Site]:
     )
     async with stage(directory, config) as made:
         security = required_security(config, made.clock)
+        await made.broker.start_schedules(security)
         context = HttpContext(cast(BrokerCore, made.broker), security, config, made.clock)
         try:
             yield Site(context, make_app(context))
@@ -109,6 +110,12 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "POST /topics/{topic}/records": ("/topics/orders/records", {"json": {"value": "x"}}, ["write topic:orders"]),
     "GET /topics/{topic}/records": ("/topics/orders/records", {}, ["read topic:orders"]),
     "GET /topics/{topic}/records/{offset}": ("/topics/orders/records/0", {}, ["read topic:orders"]),
+    "PUT /topics/{topic}/schedules/{schedule}": (
+        "/topics/orders/schedules/s",
+        {"json": {"every_ms": 60_000}},
+        ["write topic:orders"],
+    ),
+    "DELETE /topics/{topic}/schedules/{schedule}": ("/topics/orders/schedules/s", {}, ["write topic:orders"]),
     "GET /backup": ("/backup", {}, ["describe cluster"]),
     "POST /backup/copies": ("/backup/copies", {}, ["alter cluster"]),
     "POST /topics/{topic}/conversion": ("/topics/orders/conversion", {}, ["alter topic:orders"]),

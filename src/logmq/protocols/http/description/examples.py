@@ -28,6 +28,7 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
     "key": PathParameter("the key of the record; a slash in it is written %2F", "customer-1"),
     "offset": PathParameter("the offset of the record", "0", r"^[0-9]{1,19}$"),
     "partition": PathParameter("the number of the partition", "0", r"^[0-9]{1,9}$"),
+    "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
     "user": PathParameter("the name of the user", "alice"),
     "name": PathParameter("the name of the token", "nightly"),
     "cluster": PathParameter("the id of the cluster, as GET /broker has it", "6AWX2vyIRmuaURR5-xQCNA"),
@@ -89,6 +90,10 @@ _JOB = {
 }  # fmt: skip
 _RECEIPT = "0-0-5f3a9c01d2"
 _TAKEN = {"id": "0-0", "receipt": _RECEIPT, "attempt": 1, "attempts_max": 10, "lock_ms": 30000, "record": _RECORD}
+_SCHEDULE = {
+    "topic": "orders", "name": "nightly", "cron": "0 3 * * *", "timezone": "Europe/Berlin", "every_ms": None,
+    "next_tick_ms": 1767232800000, "last_tick_ms": None, "owner": "User:alice", "problem": None,
+}  # fmt: skip
 _GROUP_SETTING = {
     "name": "share.delivery.count.limit", "value": "3", "default": "10", "source": "group",
     "meaning": "How many attempts a job gets before it becomes a dead letter.", "allowed": "a number from 1 to 10000",
@@ -193,6 +198,10 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ),
     ("PATCH", "/groups/{group}/settings"): Example(
         body={"settings": {"share.delivery.count.limit": 3}}, answer={"group": "billing", "settings": [_GROUP_SETTING]}
+    ),
+    ("GET", "/schedules"): Example(query="topic=orders", answer={"schedules": [_SCHEDULE], "next": None}),
+    ("PUT", "/topics/{topic}/schedules/{schedule}"): Example(
+        body={"cron": "0 3 * * *", "timezone": "Europe/Berlin", "value": {"kind": "sales"}}, answer=_SCHEDULE
     ),
     ("GET", "/queues"): Example(answer={"queues": [_QUEUE_LINE], "total": 1, "next": None}),
     ("GET", f"{_QUEUE}/jobs"): Example(query="state=dead&values=json", answer={"jobs": [_JOB], "next": None}),

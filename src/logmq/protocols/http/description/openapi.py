@@ -34,6 +34,7 @@ _SUBJECTS = {
     "Groups": "Consumer groups, their members, committed offsets and lag.",
     "Queues": "Work queues: their counts and workers, and listing, retrying and cancelling jobs.",
     "Workers": "Take jobs from a queue and acknowledge them.",
+    "Schedules": "Periodic records, which the broker appends by a cron expression or an interval.",
     "Access": "Users, tokens, access rules (ACLs) and quotas. Rules apply only if authentication is required.",
     "Broker": "Version, settings, statistics, metrics and health checks.",
     "Durable Streams": "The Durable Streams protocol: streams that are topics.",

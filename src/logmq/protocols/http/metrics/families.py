@@ -182,6 +182,10 @@ FAMILIES: Mapping[str, Family] = {
         "counter", "Jobs whose messages were deleted or damaged before they were done", _QUEUE
     ),
     "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
+    # Schedules
+    "logmq_schedules": Family("gauge", "Schedules of a topic", ("topic",)),
+    "logmq_schedule_problems": Family("gauge", "Schedules that report a problem, and send no ticks", ("topic",)),
+    "logmq_schedule_ticks_total": Family("counter", "Messages that schedules have sent", ("topic",)),
     # As kafka_exporter has them
     "kafka_brokers": Family("gauge", "Number of live brokers"),
     "kafka_broker_info": Family("gauge", "1 for each broker", ("id", "address")),

@@ -1,0 +1,17 @@
+/** The call of the HTTP API that lists schedules. */
+
+import { call, query } from "./client";
+import type { Schemas } from "./types";
+
+export type Schedule = Schemas["ScheduleAnswer"];
+
+/** All schedules of a topic, by name. */
+export async function getSchedules(topic: string, signal: AbortSignal): Promise<Schedule[]> {
+  const schedules: Schedule[] = [];
+  for (let after: string | null = ""; after !== null; ) {
+    const page: Schemas["SchedulePage"] = await call(`/schedules${query({ topic, after })}`, { signal });
+    schedules.push(...page.schedules);
+    after = page.next;
+  }
+  return schedules;
+}

@@ -1,0 +1,78 @@
+"""The schedules of a topic, through the broker's HTTP API."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from logmq.api.admin.topics import Admin
+from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
+from logmq.api.job_reports import ScheduleInfo
+from logmq.api.record import time_of
+from logmq.arguments import check_seconds, checked
+from logmq.client.schedules import listed_schedules, set_request
+from logmq.errors import InvalidSchedule, UnknownSchedule
+from logmq.limits import SCHEDULE_INTERVAL_MAX_MS
+from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
+
+
+class ScheduleAdmin:
+    """The calls of `Topic` for schedules. All of them retry until the client's deadline."""
+
+    def __init__(self, admin: Admin, codec: ValueCodec) -> None:
+        self._admin = admin
+        self._codec = codec
+        self._topic = codec.topic
+
+    async def set(
+        self, name: str, value: Any, cron: Any, every: Any, timezone: Any, key: Any, headers: Any
+    ) -> ScheduleInfo:
+        """Create or replace a schedule."""
+        request = set_request(
+            self._topic,
+            checked(name, str, "a schedule name"),
+            cron=None if cron is None else checked(cron, str, "cron"),
+            timezone=None if timezone is None else checked(timezone, str, "timezone"),
+            every_ms=None if every is None else _interval_ms(every),
+            value=None if value is None else self._codec.encode(value),
+            key=None if key is None else bytes_of(key, "key"),
+            headers=() if headers is None else header_bytes(headers),
+        )
+        return _info(await self._admin.call(f"set schedule {name} of {self._topic}", request))
+
+    async def all(self) -> list[ScheduleInfo]:
+        """The topic's schedules."""
+        caller = self._admin.caller(f"list the schedules of {self._topic}")
+        return list(map(_info, await listed_schedules(caller, self._topic)))
+
+    async def delete(self, name: str) -> None:
+        """Delete a schedule."""
+        request = DELETE_SCHEDULE(
+            topic=self._topic, schedule=check_schedule_name(checked(name, str, "a schedule name"))
+        )
+        caller = self._admin.caller(f"delete schedule {name} of {self._topic}")
+        try:
+            await caller.call(request)
+        except UnknownSchedule:
+            if not caller.is_in_doubt:  # otherwise an attempt whose response was lost has deleted it
+                raise
+
+
+def _interval_ms(every: object) -> int:
+    seconds = check_seconds(every, "every")
+    if not 1 <= seconds <= SCHEDULE_INTERVAL_MAX_MS / 1000:
+        raise InvalidSchedule(f"every must be from 1 second to 366 days, not {seconds:g} seconds", "every")
+    return round(seconds * 1000)
+
+
+def _info(schedule: ScheduleAnswer) -> ScheduleInfo:
+    return ScheduleInfo(
+        name=schedule.name,
+        cron=schedule.cron,
+        timezone=schedule.timezone,
+        every=None if schedule.every_ms is None else timedelta(milliseconds=schedule.every_ms),
+        next_tick=time_of(schedule.next_tick_ms),
+        last_tick=None if schedule.last_tick_ms is None else time_of(schedule.last_tick_ms),
+        owner=schedule.owner,
+        problem=schedule.problem,
+    )

@@ -1,0 +1,76 @@
+"""The message of a tick. It has the key, the value and the headers of its schedule, and two more headers:
+
+logmq-schedule        the name of the schedule
+logmq-schedule-time   the time for which the tick was scheduled, in milliseconds since the epoch
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from logmq.broker.producing.contents import Content
+from logmq.broker.producing.rules import check_keyed, check_size
+from logmq.broker.schedules.table import Definition
+from logmq.errors import InvalidSchedule, MessageTooLarge
+from logmq.limits import SCHEDULE_MESSAGE_SIZE_MAX
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER, header_at
+from logmq.records.job_headers import with_due_time
+from logmq.records.records import batch_of, encode_fields
+from logmq.storage.engine import Append, ProducerBatch
+
+NAME_HEADER = "logmq-schedule"
+TIME_HEADER = "logmq-schedule-time"
+
+
+def check_message(topic: TopicMetadata, definition: Definition, now_ms: int) -> None:
+    """Check that a topic accepts the messages of a schedule.
+
+    Raises: InvalidSchedule, InvalidJobHeader, MessageTooLarge, KeyMissing.
+    """
+    for name, _ in definition.headers:
+        if name in {NAME_HEADER, TIME_HEADER}:
+            raise InvalidSchedule(f"the broker adds the header {name} itself; leave it out", "headers")
+    if (size := Content(definition.value, definition.key, definition.headers).size) > SCHEDULE_MESSAGE_SIZE_MAX:
+        raise MessageTooLarge(size, SCHEDULE_MESSAGE_SIZE_MAX)
+    checked_size(topic, message_of(definition, now_ms))
+
+
+def checked_size(topic: TopicMetadata, message: Content) -> int:
+    """The size of a message that the topic accepts now. Raises: InvalidSchedule, MessageTooLarge, KeyMissing."""
+    if topic.format is Format.PLAIN:
+        reason = f"ticks have headers, which the plain topic {topic.name} cannot store"
+        raise InvalidSchedule(f"{reason}; convert it with: logmq topic convert {topic.name}", "topic")
+    check_size(topic, size := message.size)
+    check_keyed(topic, message.key is not None)
+    return size
+
+
+def message_of(definition: Definition, tick_ms: int) -> Content:
+    """The message of a tick. A delay among its headers counts from the tick. Raises: InvalidJobHeader."""
+    headers = definition.headers and with_due_time(definition.headers, tick_ms)
+    added = (NAME_HEADER, definition.name.encode()), (TIME_HEADER, b"%d" % tick_ms)
+    return Content(definition.value, definition.key, headers + added)
+
+
+def encode_batch(topic: TopicMetadata, messages: Sequence[Content], now_ms: int, producer: tuple[int, int]) -> bytes:
+    """One batch with these messages. `producer` is an id and an epoch, of which it is the only batch."""
+    count = len(messages)
+    keys, values = [one.key for one in messages], [one.value for one in messages]
+    return batch_of(
+        body=encode_fields(keys, values, [one.headers for one in messages], [0] * count, range(count)),
+        base_offset=0,
+        last_offset_delta=count - 1,
+        record_count=count,
+        base_timestamp_ms=now_ms,
+        max_timestamp_ms=now_ms,
+        attributes=LOG_APPEND_TIME if topic.settings.stamps_records else 0,
+        producer=(*producer, -1 if producer[0] == NO_PRODUCER else 0),
+    )
+
+
+def append_of(partition: TopicPartition, batch: bytes) -> Append:
+    """The append of a batch from `encode_batch`."""
+    header = header_at(batch, 0)
+    producer = None if header.producer_id == NO_PRODUCER else ProducerBatch.of(header, batch, 0)
+    return Append(partition, batch, (0,), (0,), header.record_count, header.max_timestamp_ms, producer)

@@ -1,0 +1,239 @@
+"""Sets, lists and deletes schedules. The methods work on any broker, and run on the one that leads the table."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from logmq.broker.schedules.messages import check_message
+from logmq.broker.schedules.scheduler import Scheduler, ScheduleServices, has_topic
+from logmq.broker.schedules.table import Definition, Deleted, Entry, Schedule, ScheduleTable, size_of
+from logmq.broker.schedules.timing import Cron
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed, served
+from logmq.errors import RequestError, RetriableError, TooManySchedules, UnknownSchedule, UnknownTopic
+from logmq.limits import MIB, SCHEDULES_MAX, SCHEDULES_SIZE_MAX
+from logmq.log_relay import logger
+from logmq.model import SCHEDULES_TOPIC, TopicPartition
+from logmq.storage.engine import LogStore
+from logmq.turns import in_turns
+from logmq.wire.http.schedules import ScheduleAnswer
+
+_log = logger(__name__)
+
+_TURN_COUNT = 2000
+"""Schedules that are checked for problems before other clients get their turn."""
+
+
+class TopicCounts(NamedTuple):
+    """The schedules of a topic, those that have a problem, and the ticks since the table was loaded."""
+
+    topic: str
+    schedules: int
+    problems: int
+    ticks: int
+
+
+def _only_partition(_: object) -> int:
+    return 0
+
+
+class Schedules:
+    """The schedules of all topics. Not thread-safe."""
+
+    def __init__(self, services: ScheduleServices, store: LogStore) -> None:
+        """`store` must be this broker's own."""
+        self._services = services
+        self._logs = logs = services.logs
+        self._store = store
+        self._reserved_count = self._reserved_size = 0
+        """What the schedules that are being stored will add to the table."""
+        self.coordinators = Coordinators(store, logs.topics, SCHEDULES_TOPIC, self._load, router=logs.cluster.router)
+
+    async def _load(self, partition: TopicPartition) -> Scheduler:
+        table = ScheduleTable(self._store, partition)
+        await table.load()
+        await self._logs.topics.refresh()  # the topics of the newest schedules may not be known here yet
+        return Scheduler(table, self._services)
+
+    async def _exists(self) -> bool:
+        """Whether there is a table, which the first schedule creates."""
+        try:
+            await self._logs.topics.find(SCHEDULES_TOPIC)
+        except UnknownTopic:
+            return False
+        return True
+
+    # -- setting -----------------------------------------------------------------------------------------------------
+
+    async def set(self, definition: Definition) -> ScheduleAnswer:
+        """Create or replace a schedule. Its next tick stays as it is unless its timing changes.
+
+        Durability: as an append, when it returns.
+        Raises: as `check_message`; TooManySchedules, UnknownTopic, RetriableError, Unavailable.
+        """
+        topic = self._logs.check_producible(TopicPartition(definition.topic, 0), keyed=True)
+        check_message(topic, definition, self._services.clock.now_ms())
+        if not await self._exists():
+            await self._check_versions()
+        await self.coordinators.open()
+        with _needing_upgrade():
+            return await self._set(definition)
+
+    async def _check_versions(self) -> None:
+        """A broker of an earlier version would treat the table as an ordinary topic, and send no ticks if it led it."""
+        if (router := self.coordinators.router) is not None:
+            with _needing_upgrade():
+                await asyncio.gather(*[router.call(node, self._supported) for node in router.membership.nodes()])
+
+    @served("schedules.supported")
+    async def _supported(self) -> None:
+        """Brokers of earlier versions do not know this call."""
+
+    @routed("schedules.set", key=_only_partition)
+    async def _set(self, definition: Definition) -> ScheduleAnswer:
+        scheduler = await self.coordinators.wait_for(0)
+        table = scheduler.table
+        if self._logs.topics.with_id(definition.topic_id) is None:
+            await self._logs.topics.refresh()
+
+        async def change() -> ScheduleAnswer:
+            if not has_topic(self._logs, definition.topic, definition.topic_id):
+                raise UnknownTopic(definition.topic)
+            entry = table.get(definition.topic, definition.name)
+            if entry is None or entry.definition != definition:
+                with self._reserving(table, entry, definition):
+                    await table.write([self._row_of(entry, definition)])
+                entry = table.topics[definition.topic][definition.name]
+                scheduler.plan([entry])
+            return _answers(scheduler, definition.topic, [entry])[0]
+
+        return await table.in_order(definition.topic, change)
+
+    def _row_of(self, before: Entry | None, definition: Definition) -> Schedule:
+        if before is not None and not has_topic(self._logs, definition.topic, before.definition.topic_id):
+            before = None
+        if before is not None and before.definition.timing == definition.timing:
+            return Schedule(definition, before.since_ms, before.next_ms, before.last_ms)
+        now_ms = self._services.clock.now_ms()
+        return Schedule(definition, now_ms, definition.timing.after(now_ms), None if before is None else before.last_ms)
+
+    @contextmanager
+    def _reserving(self, table: ScheduleTable, before: Entry | None, definition: Definition) -> Iterator[None]:
+        """Count a schedule against the limits while it is being stored. Raises: TooManySchedules."""
+        count, size = int(before is None), max(0, size_of(definition) - (0 if before is None else before.size))
+        if count and table.count + self._reserved_count >= SCHEDULES_MAX:
+            raise TooManySchedules(f"{SCHEDULES_MAX} schedules")
+        if size and table.size + self._reserved_size + size > SCHEDULES_SIZE_MAX:
+            raise TooManySchedules(f"{SCHEDULES_SIZE_MAX // MIB} MiB for all schedules")
+        self._reserved_count += count
+        self._reserved_size += size
+        try:
+            yield
+        finally:
+            self._reserved_count -= count
+            self._reserved_size -= size
+
+    # -- deleting ----------------------------------------------------------------------------------------------------
+
+    async def delete(self, topic: str, name: str) -> None:
+        """Delete a schedule. Durability: as an append. Raises: UnknownSchedule, RetriableError, Unavailable."""
+        with _needing_upgrade():
+            if not await self._exists() or not await self._delete(topic, name):
+                raise UnknownSchedule(topic, name)
+
+    async def forget_topic(self, topic: str) -> None:
+        """Delete the schedules of a topic that was deleted. Raises: RetriableError, Unavailable."""
+        with _needing_upgrade():
+            if count := await self._delete(topic, None):
+                _log.warning("deleted the schedules of a deleted topic", extra={"topic": topic, "count": count})
+
+    @routed("schedules.delete", once=True, key=_only_partition)
+    async def _delete(self, topic: str, name: str | None) -> int:
+        """Delete one schedule, or without a name all whose topic is gone. Returns their number."""
+        scheduler = await self.coordinators.wait_for(0)
+        table = scheduler.table
+        if name is None and topic in table.topics:
+            await self._logs.topics.refresh()
+
+        async def change() -> int:
+            entries = table.topics.get(topic, {})
+            if name is None:
+                names = [one for one, it in entries.items() if not has_topic(self._logs, topic, it.definition.topic_id)]
+            else:
+                names = [name] if name in entries else []
+            if names:
+                await table.write([Deleted(topic, names)])
+                if topic not in table.topics:
+                    scheduler.forget_topic(topic)
+                scheduler.plan([])
+            return len(names)
+
+        return await table.in_order(topic, change)
+
+    # -- listing -----------------------------------------------------------------------------------------------------
+
+    async def topics(self) -> list[str]:
+        """The names of the topics that have schedules, sorted. Raises: RetriableError, Unavailable."""
+        with _needing_upgrade():
+            return await self._topics(0) if await self._exists() else []
+
+    @routed("schedules.topics")
+    async def _topics(self, partition: int) -> list[str]:
+        return sorted((await self.coordinators.wait_for(partition)).table.topics)
+
+    @routed("schedules.page", key=_only_partition)
+    async def page(self, topics: list[str], after: tuple[str, str], limit: int) -> list[ScheduleAnswer]:
+        """Up to `limit` schedules of some of the `topics()`, in the order of topic and name, that come `after` one."""
+        scheduler = await self.coordinators.wait_for(0)
+        found: list[ScheduleAnswer] = []
+        async for topic in in_turns([one for one in topics if one >= after[0]]):
+            entries = scheduler.table.topics.get(topic, {})
+            names = sorted([name for name in entries if (topic, name) > after])[: limit - len(found)]
+            found += _answers(scheduler, topic, [entries[name] for name in names])
+            if len(found) == limit:
+                break
+        return found
+
+    async def counts_here(self) -> list[TopicCounts]:
+        """The counts of each topic with schedules, if this broker leads the table."""
+        counts = []
+        for scheduler in self.coordinators.all().values():
+            async for topic, by_name in in_turns(list(scheduler.table.topics.items())):
+                entries, problem_count = list(by_name.values()), 0
+                async for start in in_turns(range(0, len(entries), _TURN_COUNT), 1):
+                    problem_count += sum(map(bool, scheduler.problems_of(topic, entries[start : start + _TURN_COUNT])))
+                counts.append(TopicCounts(topic, len(entries), problem_count, scheduler.tick_counts[topic]))
+        return counts
+
+
+def _answers(scheduler: Scheduler, topic: str, entries: list[Entry]) -> list[ScheduleAnswer]:
+    return [_answer(*pair) for pair in zip(entries, scheduler.problems_of(topic, entries), strict=True)]
+
+
+def _answer(entry: Entry, problem: str | None) -> ScheduleAnswer:
+    definition, timing = entry.definition, entry.definition.timing
+    return ScheduleAnswer(
+        topic=definition.topic,
+        name=definition.name,
+        cron=timing.expression if isinstance(timing, Cron) else None,
+        timezone=timing.timezone if isinstance(timing, Cron) else None,
+        every_ms=None if isinstance(timing, Cron) else timing.every_ms,
+        next_tick_ms=entry.next_ms,
+        last_tick_ms=entry.last_ms,
+        owner=definition.owner.principal,
+        problem=problem,
+    )
+
+
+@contextmanager
+def _needing_upgrade() -> Iterator[None]:
+    """Explain the error with which a broker of an earlier version answers a call that it does not know."""
+    try:
+        yield
+    except RequestError as error:
+        if type(error) is not RequestError:
+            raise
+        raise RetriableError("a broker of the cluster is too old for schedules; finish the upgrade first") from error

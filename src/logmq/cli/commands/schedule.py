@@ -1,0 +1,115 @@
+"""`logmq schedule list|set|delete`."""
+
+from __future__ import annotations
+
+import os
+
+import click
+import msgspec
+
+from logmq.cli.app import CommandGroup
+from logmq.cli.broker_options import server_option, topic_argument
+from logmq.cli.http_calls import call, over_http
+from logmq.cli.options import NameAndValue, OutputFormat, Quantity, format_option, parse_seconds, show_time
+from logmq.cli.terminal import print_json, print_table, visible_text
+from logmq.client.address import Address
+from logmq.client.listings import needing_http
+from logmq.client.schedules import listed_schedules, set_request
+from logmq.config.quantities import show_duration
+from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
+
+_name = click.argument("name", help="The schedule's name.")
+
+
+@click.group(cls=CommandGroup)
+def schedule() -> None:
+    """List, set and delete schedules, which send periodic messages."""
+
+
+@schedule.command("list")
+@click.argument("topic", required=False, help="List only the schedules of this topic.")
+@server_option
+@format_option
+def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> None:
+    """List schedules with their next ticks and their problems."""
+    with needing_http():
+        schedules = over_http(server, lambda link: listed_schedules(link, topic))
+    if output is OutputFormat.JSON:
+        print_json(msgspec.to_builtins(schedules))
+    elif schedules:
+        print_table(["TOPIC", "SCHEDULE", "WHEN", "NEXT TICK", "LAST TICK"], list(map(_row, schedules)))
+        for one in schedules:
+            _print_problem(one)
+    else:
+        click.echo("there are no schedules", err=True)
+
+
+@schedule.command("set")
+@topic_argument
+@_name
+@click.argument("message", help="The value of the message that each tick sends.")
+@click.option("--cron", metavar="EXPRESSION", help="When to send it, as five fields such as '0 3 * * *'.")
+@click.option("--timezone", metavar="NAME", help="Time zone of --cron, such as Europe/Berlin. By default UTC.")
+@click.option(
+    "every_ms",
+    "--every",
+    type=Quantity("time", parse_seconds, "30s, 10m or 7d"),
+    help="Send it at this interval instead, such as 30s or 10m.",
+)
+@click.option("--key", "-k", metavar="KEY", help="Key of the message. The key determines the partition.")
+@click.option(
+    "headers",
+    "--header",
+    type=NameAndValue("source=web", may_be_empty=True),
+    multiple=True,
+    help="Header of the message; can be repeated.",
+)
+@server_option
+def set_schedule(
+    topic: str,
+    name: str,
+    message: str,
+    cron: str | None,
+    timezone: str | None,
+    every_ms: int | None,
+    key: str | None,
+    headers: tuple[tuple[str, str], ...],
+    server: Address,
+) -> None:
+    """Create a schedule, or replace the one with this name."""
+    if (cron is None) == (every_ms is None):
+        raise click.UsageError("pass either --cron or --every")
+    request = set_request(
+        topic,
+        name,
+        cron=cron,
+        timezone=timezone,
+        every_ms=every_ms,
+        value=os.fsencode(message),
+        key=None if key is None else os.fsencode(key),
+        headers=[(header, os.fsencode(text)) for header, text in headers],
+    )
+    answer = call(server, request)
+    click.echo(f"set schedule {name} of {topic}; its next tick is at {show_time(answer.next_tick_ms)}", err=True)
+    _print_problem(answer)
+
+
+@schedule.command()
+@topic_argument
+@_name
+@server_option
+def delete(topic: str, name: str, server: Address) -> None:
+    """Delete a schedule. The messages that it has sent stay."""
+    call(server, DELETE_SCHEDULE(topic=topic, schedule=check_schedule_name(name)))
+    click.echo(f"deleted schedule {name} of {topic}", err=True)
+
+
+def _row(one: ScheduleAnswer) -> tuple[str, ...]:
+    when = f"{one.cron} ({one.timezone})" if one.every_ms is None else f"every {show_duration(one.every_ms)}"
+    last = "never" if one.last_tick_ms is None else show_time(one.last_tick_ms)
+    return one.topic, one.name, when, show_time(one.next_tick_ms), last
+
+
+def _print_problem(one: ScheduleAnswer) -> None:
+    if one.problem is not None:
+        click.echo(f"schedule {one.name} of {one.topic}: {visible_text(one.problem)}", err=True)

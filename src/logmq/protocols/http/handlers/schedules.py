@@ -1,0 +1,53 @@
+"""Schedules, which append a record to a topic at every tick."""
+
+from __future__ import annotations
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.broker.schedules.table import Definition, Owner
+from logmq.broker.schedules.timing import timing_of
+from logmq.model import Format, check_topic_name
+from logmq.protocols.http.access.sessions import access_of, session_of
+from logmq.protocols.http.context import context_of
+from logmq.protocols.http.records.new_records import contents_of, only_record
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
+from logmq.protocols.ingest import ClientOrigin, open_topic
+from logmq.wire.http.producing import NewRecord
+from logmq.wire.http.schedules import NewSchedule, SchedulePage, SchedulesQuery, check_schedule_name
+
+_NEW_SCHEDULE = msgspec.json.Decoder(NewSchedule)
+
+
+async def list_schedules(request: Request) -> Response:
+    """List one page of the schedules of all topics, or of one."""
+    query, schedules = query_of(request, SchedulesQuery), context_of(request).broker.schedules
+    wanted = None if query.topic is None else check_topic_name(query.topic)
+    topics = access_of(request).visible([one for one in await schedules.topics() if wanted in {None, one}])
+    topic, _, name = query.after.partition("/")
+    found = await schedules.page(topics, (topic, name), query.limit + 1) if topics else []
+    page = found[: query.limit]
+    return answer_json(SchedulePage(page, f"{page[-1].topic}/{page[-1].name}" if len(page) < len(found) else None))
+
+
+async def set_schedule(request: Request) -> Response:
+    """Create or replace a schedule. Its next tick does not move unless `cron`, `timezone` or `every_ms` changes."""
+    context, session = context_of(request), session_of(request)
+    name, given = check_schedule_name(request.path_params["schedule"]), await json_of(request, _NEW_SCHEDULE)
+    timing = timing_of(given.cron, given.timezone, given.every_ms)
+    timing.after(context.clock.now_ms())  # an invalid schedule must not create its topic
+    (message,) = contents_of([NewRecord(given.value, given.key, given.headers)], only_record)
+    owner = Owner(str(session.principal), session.address, session.is_user(session.principal.name))
+    origin = ClientOrigin(context.broker, context.clock, session, context.security)
+    await context.broker.refresh_topics()  # the schedule is tied to the topic, which may have been recreated just now
+    topic = await open_topic(origin, request.path_params["topic"], Format.BATCH, lambda _: True)
+    definition = Definition(topic.name, topic.id, name, timing, message.key, message.value, message.headers, owner)
+    return answer_json(await context.broker.schedules.set(definition))
+
+
+async def delete_schedule(request: Request) -> Response:
+    """Delete a schedule. The records that it has appended stay."""
+    topic, name = check_topic_name(request.path_params["topic"]), check_schedule_name(request.path_params["schedule"])
+    await context_of(request).broker.schedules.delete(topic, name)
+    return Response(status_code=204)

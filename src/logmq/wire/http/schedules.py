@@ -1,0 +1,75 @@
+"""The calls that set, list and delete schedules."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+from msgspec import Meta, Raw, Struct
+
+from logmq.errors import InvalidSchedule, shown
+from logmq.limits import SCHEDULES_LISTED_MAX
+from logmq.wire.http.call import Call, Query
+from logmq.wire.http.producing import NO_TEXT, Header
+from logmq.wire.http.records import Base64
+
+_NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
+
+
+class NewSchedule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """When a schedule ticks, by either `cron` or `every_ms`, and the record that each tick appends."""
+
+    cron: Annotated[str, Meta(description="five fields, such as `0 3 * * *`")] | None = None
+    timezone: Annotated[str, Meta(description="an IANA name, for `cron`; UTC by default")] | None = None
+    every_ms: Annotated[int, Meta(description="the time between two ticks, at least 1000")] | None = None
+    value: Annotated[Raw, Meta(description='a string, null, {"base64": ...} or any other JSON, kept as its text')] = (
+        NO_TEXT
+    )
+    key: Annotated[Raw, Meta(description="same form as the value; determines the partition")] = NO_TEXT
+    headers: dict[str, str | Base64 | None] | list[Header] | None = None
+
+
+class ScheduleAnswer(Struct, frozen=True):
+    """A schedule. Its ticks are written with the rights of `owner`, and `problem` says why they are held up."""
+
+    topic: str
+    name: str
+    cron: str | None
+    timezone: str | None
+    every_ms: int | None
+    next_tick_ms: int
+    last_tick_ms: int | None
+    owner: str
+    problem: str | None
+
+
+class SchedulesQuery(Query, frozen=True):
+    """Which schedules to list."""
+
+    topic: Annotated[str | None, Meta(description="only the schedules of this topic")] = None
+    after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
+    limit: Annotated[int, Meta(ge=1, le=SCHEDULES_LISTED_MAX, description="schedules in one page")] = (
+        SCHEDULES_LISTED_MAX
+    )
+
+
+class SchedulePage(Struct, frozen=True):
+    """Schedules by topic and name; `next` is the next page's `after`."""
+
+    schedules: list[ScheduleAnswer]
+    next: str | None
+
+
+def check_schedule_name(name: str) -> str:
+    """Return `name` if a schedule can have it. Raises: InvalidSchedule."""
+    if not _NAME.fullmatch(name) or name in {".", ".."}:
+        allowed = "use 1 to 249 letters, digits, dots, colons, underscores and hyphens"
+        raise InvalidSchedule(f"{shown(name)} is not a schedule name: {allowed}", "name")
+    return name
+
+
+_SCHEDULE_PATH = "/topics/{topic}/schedules/{schedule}"
+
+LIST_SCHEDULES = Call("GET", "/schedules", query=SchedulesQuery, answer=SchedulePage)
+SET_SCHEDULE = Call("PUT", _SCHEDULE_PATH, body=NewSchedule, answer=ScheduleAnswer)
+DELETE_SCHEDULE: Call[None] = Call("DELETE", _SCHEDULE_PATH)

@@ -1,0 +1,326 @@
+"""Schedules on a single broker, through the Python API, HTTP and the command line."""
+
+from __future__ import annotations
+
+import json
+import logging
+import subprocess
+import sys
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+import pytest
+from tests.integration import broker as processes
+from tests.integration.python.logs import until
+from tests.integration.test_queue_rights import Stage, directory_with_root, stage  # noqa: F401 - fixtures
+
+import logmq
+from logmq.broker.schedules import scheduler, schedules
+from logmq.broker.tables import table
+from logmq.errors import Unavailable
+from logmq.testing import Broker
+from logmq.wire.acl import parse_rule
+
+HOUR_S = 3600
+HOURLY = {"every_ms": HOUR_S * 1000, "value": "x"}
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[Broker]:
+    with Broker(tmp_path / "data") as broker:
+        yield broker
+
+
+@pytest.fixture
+def http(broker: Broker) -> Iterator[httpx.Client]:
+    with httpx.Client(base_url=f"http://{broker.address}", trust_env=False) as client:
+        yield client
+
+
+def tick_times(topic: logmq.Topic[Any]) -> list[int]:
+    return [int(dict(one.raw_headers)["logmq-schedule-time"]) for one in topic.read()]
+
+
+def next_ms(schedule: logmq.ScheduleInfo) -> int:
+    return round(schedule.next_tick.timestamp() * 1000)
+
+
+def test_a_tick_is_a_job_with_its_key_headers_and_scheduled_time(broker: Broker) -> None:
+    broker.create_topic("reports", 4)
+    reports = broker.topic("reports", type=dict)
+    options = {"cron": "0 3 * * *", "timezone": "Asia/Tokyo", "key": "k", "headers": {"a": b"\xff"}}
+    schedule = reports.schedule("nightly", {"kind": "sales"}, **options)
+    assert (next_ms(schedule) // 1000 % 86_400, schedule.last_tick, schedule.problem) == (18 * HOUR_S, None, None)
+    broker.queue("g", reports).create()
+    broker.move_time(timedelta(days=1))
+    assert broker.queue("g", reports).info().ready == 1
+    (message,) = reports.read()
+    added = {"logmq-schedule": b"nightly", "logmq-schedule-time": b"%d" % next_ms(schedule)}
+    assert (message.value, message.key, dict(message.raw_headers)) == ({"kind": "sales"}, "k", {"a": b"\xff", **added})
+    assert message.partition == reports.send({}, key="k").partition
+    assert reports.schedules()[0].last_tick == schedule.next_tick
+
+
+def test_setting_a_schedule_again_neither_moves_nor_repeats_a_tick(broker: Broker) -> None:
+    topic = broker.topic("t")
+    first = topic.schedule("s", b"old", every=HOUR_S)
+    broker.move_time(HOUR_S / 2)
+    assert topic.schedule("s", b"old", every=timedelta(hours=1)) == first
+    assert topic.schedule("s", b"new", every=HOUR_S) == first
+    broker.move_time(HOUR_S / 2)
+    assert next_ms(topic.schedule("s", b"new", every=HOUR_S)) == next_ms(first) + HOUR_S * 1000
+    topic.schedule("s", b"slower", every=3 * HOUR_S)
+    broker.move_time(2 * HOUR_S)
+    assert [one.value for one in topic.read()] == [b"new"]
+
+
+def test_missed_ticks_become_one_message_and_restarts_repeat_none(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The table is also replaced by snapshots meanwhile."""
+    monkeypatch.setattr(table, "OFFSETS_LOG_SIZE_MIN", 100)
+    first_ms = next_ms(broker.topic("t").schedule("s", b"x", every=HOUR_S))
+    for _ in range(30):
+        broker.move_time(HOUR_S)
+    broker.restart()
+    broker.move_time(10.5 * HOUR_S)
+    broker.restart()
+    broker.move_time(HOUR_S)
+    assert tick_times(broker.topic("t")) == [first_ms + n * HOUR_S * 1000 for n in (*range(30), 39, 40)]
+
+
+def test_a_restarted_broker_sends_ticks_without_any_client(broker: Broker) -> None:
+    broker.topic("t").schedule("s", b"x", every=HOUR_S)
+    broker.restart()
+    broker.move_time(HOUR_S)
+    assert broker._thread().started.broker.records.bounds(("t", 0)).high_watermark == 1
+
+
+def test_a_clock_that_is_set_back_is_reported_and_repeats_no_tick(broker: Broker) -> None:
+    topic = broker.topic("t")
+    topic.schedule("s", b"x", every=HOUR_S)
+    broker.move_time(HOUR_S)
+    now_ms = broker._clock.now_ms
+    broker._clock.now_ms = lambda: now_ms() - 2 * HOUR_S * 1000
+    broker.move_time(HOUR_S)
+    assert "clock was set back" in topic.schedules()[0].problem
+    broker.move_time(2 * HOUR_S)
+    first_ms, second_ms = tick_times(topic)
+    assert (second_ms - first_ms, topic.schedules()[0].problem) == (HOUR_S * 1000, None)
+
+
+def test_a_clock_that_is_set_forward_is_noticed(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "SCHEDULE_CLOCK_CHECK_S", 0.02)
+    topic, now_ms = broker.topic("t"), broker._clock.now_ms
+    first_ms = next_ms(topic.schedule("s", b"x", every=HOUR_S))
+    broker._clock.now_ms = lambda: now_ms() + 3 * HOUR_S * 1000
+    until(lambda: tick_times(topic) == [first_ms + 2 * HOUR_S * 1000])
+
+
+def test_a_tick_that_cannot_be_stored_is_reported_and_sent_later(broker: Broker) -> None:
+    topic = broker.topic("t")
+    first_ms = next_ms(topic.schedule("s", b"x" * 2000, every=HOUR_S))
+    broker.fill()
+    broker.move_time(HOUR_S)
+    assert "full" in topic.schedules()[0].problem
+    broker.fill(False)
+    broker.move_time(2)
+    assert (tick_times(topic), topic.schedules()[0].problem) == ([first_ms], None)
+    broker.alter_topic("t", settings={"max.message.bytes": 1024})
+    broker.move_time(HOUR_S)
+    assert "1024" in topic.schedules()[0].problem and len(tick_times(topic)) == 1
+
+
+@pytest.mark.parametrize("stored_count", [0, 1])
+def test_a_tick_in_the_outbox_is_stored_once_by_the_next_leader(broker: Broker, stored_count: int) -> None:
+    """The broker acts as in a cluster, and stops before the append, or after it without having seen its result."""
+    first_ms = next_ms(broker.topic("t").schedule("s", b"x", every=HOUR_S))
+    core = broker._thread().started.broker
+    records = core.records
+
+    async def append(appends: Any) -> list[Unavailable]:
+        if stored_count:
+            await records.append(appends)
+        return [Unavailable("no answer")]
+
+    sender = core.schedules.coordinators.of(0)
+    sender._logs = SimpleNamespace(alone=False, topics=core.topics, records=SimpleNamespace(append=append))
+    broker.move_time(HOUR_S)
+    until(lambda: "no answer" in (broker.topic("t").schedules()[0].problem or ""))
+    assert len(tick_times(broker.topic("t"))) == stored_count
+    broker.restart()
+    broker.move_time(HOUR_S)
+    until(lambda: len(tick_times(broker.topic("t"))) >= 2)
+    assert tick_times(broker.topic("t")) == [first_ms, first_ms + HOUR_S * 1000]
+
+
+def test_ticks_that_do_not_fit_one_batch_are_all_sent(broker: Broker, http: httpx.Client) -> None:
+    broker.create_topic("t", 2, {"max.message.bytes": 1024})
+    names = [f"s{number:02}" for number in range(20)]
+    for name in names:
+        broker.topic("t").schedule(name, b"x" * 400, every=HOUR_S)
+    broker.move_time(HOUR_S)
+    assert sorted(one.headers["logmq-schedule"] for one in broker.topic("t").read()) == names
+    first = http.get("/schedules?limit=15").json()
+    rest = http.get("/schedules", params={"after": first["next"]}).json()
+    assert ([one["name"] for one in first["schedules"] + rest["schedules"]], rest["next"]) == (names, None)
+    lines = {'logmq_schedules{topic="t"} 20', 'logmq_schedule_ticks_total{topic="t"} 20'}
+    assert lines | {'logmq_schedule_problems{topic="t"} 0'} <= set(http.get("/metrics").text.splitlines())
+
+
+def test_schedules_are_deleted_by_name_or_with_their_topic(broker: Broker) -> None:
+    topic = broker.topic("t")
+    with pytest.raises(logmq.UnknownSchedule):
+        topic.delete_schedule("a")
+    for name in "ab":
+        topic.schedule(name, b"x", every=HOUR_S)
+    topic.delete_schedule("a")
+    broker.move_time(HOUR_S)
+    assert [one.headers["logmq-schedule"] for one in topic.read()] == ["b"]
+    broker.delete_topic("t")
+    broker.create_topic("t")
+    broker.move_time(HOUR_S)
+    assert (topic.schedules(), list(topic.read())) == ([], [])
+
+
+def test_a_schedule_that_outlives_its_topic_does_not_write_to_the_next_one(broker: Broker) -> None:
+    """That happens if the broker crashes while it deletes the topic."""
+    topic, running = broker.topic("t"), broker._thread()
+    topic.schedule("s", b"x", every=HOUR_S)
+    running.call(running.started.broker.topics.drop("t"))
+    broker.create_topic("t")
+    broker.move_time(HOUR_S)
+    assert "topic was deleted" in topic.schedules()[0].problem and not tick_times(topic)
+    first_ms = next_ms(topic.schedule("s", b"x", every=HOUR_S))
+    broker.move_time(HOUR_S)
+    assert tick_times(topic) == [first_ms]
+
+
+def test_invalid_schedules_are_refused(broker: Broker, http: httpx.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    topic = broker.topic("t")
+    for name, options in [("a/b", {"every": 1}), ("s", {"every": 0.5}), ("s", {"cron": "0 25 * * *"}), ("s", {})]:
+        with pytest.raises(logmq.InvalidSchedule):
+            topic.schedule(name, b"x", **options)
+    with pytest.raises(TypeError):
+        topic.schedule("s", {}, every=1)
+    assert broker.topics() == []
+
+    http.post("/topics", json={"name": "plain", "format": "plain"})
+    broker.create_topic("table", settings={"cleanup.policy": "compact"})
+    monkeypatch.setattr(schedules, "SCHEDULES_MAX", 2)
+    monkeypatch.setattr(schedules, "SCHEDULES_SIZE_MAX", 10_000)
+    for path, body, code in [
+        ("plain/schedules/s", {}, "INVALID_SCHEDULE"),
+        ("table/schedules/s", {}, "KEY_MISSING"),
+        ("__consumer_offsets/schedules/s", {}, "INTERNAL_TOPIC"),
+        ("t/schedules/s", {"headers": {"logmq-schedule-time": "1"}}, "INVALID_SCHEDULE"),
+        ("t/schedules/s", {"headers": {"logmq-job-delay": "soon"}}, "INVALID_JOB_HEADER"),
+        ("t/schedules/s", {"value": "x" * 70_000}, "MESSAGE_TOO_LARGE"),
+        ("t/schedules/s", {"value": "x" * 10_000}, "TOO_MANY_SCHEDULES"),
+        ("t/schedules/a", {}, None),
+        ("t/schedules/b", {}, None),
+        ("t/schedules/c", {}, "TOO_MANY_SCHEDULES"),
+        ("t/schedules/b", {"value": "replaced"}, None),
+    ]:
+        assert http.put(f"/topics/{path}", json=HOURLY | body).json().get("code") == code, (path, code)
+
+
+async def test_the_async_client_has_the_same_calls(broker: Broker) -> None:
+    async with logmq.AsyncClient(broker.address) as log:
+        topic = log.topic("t", type=str)
+        schedule = await topic.schedule("s", "x", every=HOUR_S)
+        assert await topic.schedules() == [schedule] and schedule.every == timedelta(hours=1)
+        await topic.delete_schedule("s")
+        assert await topic.schedules() == []
+
+
+def test_the_command_line_sets_lists_and_deletes_schedules(broker: Broker) -> None:
+    def run(*arguments: str) -> tuple[int, str]:
+        return processes.logmq("schedule", *arguments, "--server", broker.address)
+
+    assert run("set", "t", "s", "hello", "--every", "1h", "--key", "k", "--header", "a=b")[0] == 0
+    broker.move_time(HOUR_S)
+    assert [(one.value, one.key, one.headers["a"]) for one in broker.topic("t").read()] == [(b"hello", "k", "b")]
+    assert "every 1h" in run("list", "t")[1]
+    assert [one["name"] for one in json.loads(run("list", "--format", "json")[1])] == ["s"]
+    assert run("delete", "t", "s")[0] == 0
+    code, words = run("delete", "t", "s")
+    assert code != 0 and "has no schedule 's'" in words
+
+
+def test_a_restored_backup_continues_its_schedules(broker: Broker, tmp_path: Path) -> None:
+    first_ms = next_ms(broker.topic("t").schedule("s", b"x", every=HOUR_S))
+    broker.move_time(HOUR_S)
+    url = f"file://{tmp_path / 'backup'}"
+    for command in (
+        ["backup", "--to", url, "--server", broker.address],
+        ["restore", "--from", url, f"--data-dir={tmp_path}/new"],
+    ):
+        code, words = processes.logmq(*command)
+        assert code == 0, words
+    with Broker(tmp_path / "new") as restored:
+        restored.move_time(2 * HOUR_S)
+        assert tick_times(restored.topic("t")) == [first_ms, first_ms + HOUR_S * 1000]
+
+
+def test_the_cron_library_is_loaded_with_the_first_expression() -> None:
+    program = """if True:
+        import sys, logmq
+        with logmq.Broker() as broker:
+            broker.topic("t").send(b"x")
+            assert "logmq.broker.schedules.scheduler" not in sys.modules
+            broker.topic("t").schedule("s", b"x", every=60)
+            assert "cronsim" not in sys.modules
+    """
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+# -- with access rules -------------------------------------------------------------------------------------------------
+
+
+def test_ticks_are_written_with_the_current_rights_of_the_owner(
+    stage: Stage,  # noqa: F811
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    caplog.set_level(logging.INFO, "logmq.audit")
+    stage.log.create_topic("t")
+    stage.log.topic("secret").schedule("s", b"x", every=HOUR_S)
+    topic, path = stage.log.topic("t"), "/topics/t/schedules/s"
+    assert stage.call("PUT", path, "ada", json=HOURLY).status_code == 403
+    stage.allow("write topic:t")
+    assert stage.call("PUT", path, "ada", json=HOURLY).json()["owner"] == "User:ada"
+    assert [one["topic"] for one in stage.call("GET", "/schedules", "ada").json()["schedules"]] == ["t"]
+    audited = [(one.outcome, one.target) for one in caplog.records if one.msg == "schedule.set"]
+    assert audited == [("done", "secret/s"), ("refused", "t/s"), ("done", "t/s")]
+
+    stage.admin.remove_acl(parse_rule("allow User:ada write topic:t"))
+    assert "may no longer write" in topic.schedules()[0].problem
+    assert stage.call("DELETE", path, "ada").status_code == 403
+    stage.broker.move_time(HOUR_S)
+    assert stage.values("t") == []
+    stage.allow("write topic:t")
+    stage.broker.move_time(2)
+    assert stage.values("t") == [b"x"]
+
+    stage.admin.drop_user("ada")
+    stage.broker.move_time(HOUR_S)
+    assert stage.values("t") == [b"x"] and "ada" in topic.schedules()[0].problem
+    topic.schedule("s", b"x", every=HOUR_S)  # the new owner gets the overdue tick
+    stage.broker.move_time(0)
+    assert stage.values("t") == [b"x", b"x"]
+
+
+def test_ticks_are_charged_to_the_quota_of_the_owner(stage: Stage) -> None:  # noqa: F811
+    stage.log.create_topic("t")
+    stage.allow("write topic:t")
+    stage.call("PUT", "/topics/t/schedules/s", "ada", json={"every_ms": HOUR_S * 1000, "value": "x" * 10_000})
+    stage.call("PUT", "/quotas/users/ada", json={"produce": 1}).raise_for_status()
+    for _ in range(2):
+        stage.broker.move_time(HOUR_S)
+    assert len(stage.values("t")) == 1 and "quota" in stage.log.topic("t").schedules()[0].problem
+    stage.broker.move_time(2 * HOUR_S)
+    assert len(stage.values("t")) == 2

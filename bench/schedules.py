@@ -76,9 +76,7 @@ def main() -> int:
         met.append(measure(broker, "all at once", count, {"cron": "* * * * *", "timezone": "Europe/Berlin"}))
         set_all(broker.port, "ticks", count, {"every_ms": 86_400_000})
         with_s = idle_cpu_s(broker)
-        print(
-            f"idle for {IDLE_S} s: {with_s * 1000:.0f} ms of processor time, {without_s * 1000:.0f} ms without schedules"
-        )
+        print(f"idle for {IDLE_S} s: {with_s:.2f} s of processor time, {without_s:.2f} s without schedules")
         print(f"memory: {(broker.memory_bytes() - before) / MIB:.0f} MiB more")
     return 0 if all(met) and with_s <= without_s + IDLE_EXTRA_MAX_S else 1
 

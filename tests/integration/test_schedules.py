@@ -252,6 +252,7 @@ def test_the_command_line_sets_lists_and_deletes_schedules(broker: Broker) -> No
     assert code != 0 and "has no schedule 's'" in words
 
 
+@pytest.mark.long
 def test_a_restored_backup_continues_its_schedules(broker: Broker, tmp_path: Path) -> None:
     first_ms = next_ms(broker.topic("t").schedule("s", b"x", every=HOUR_S))
     broker.move_time(HOUR_S)

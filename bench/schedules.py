@@ -1,42 +1,47 @@
 """How late the ticks of 10,000 schedules are, and what they cost between ticks: `python bench/schedules.py`.
 
 A tick's delay is the time from its scheduled time until a subscriber has its message. In the first load the ticks are
-spread over a minute; in the second all schedules are due at the same moment. The idle broker's processor time is
+spread over 20 seconds; in the second all schedules are due at the same moment. The idle broker's processor time is
 compared with that of the same broker before it had schedules.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 sys.path[0] = str(Path(__file__).parents[1])
 
-import httpx  # noqa: E402
 from tests.integration.broker import BrokerProcess  # noqa: E402
 
 import logmq  # noqa: E402
 from logmq.limits import MIB  # noqa: E402
 
+CONNECTION_COUNT = 4
 DELAY_MAX_MS = 100
 IDLE_S = 10
 IDLE_EXTRA_MAX_S = 0.05
 
 
 def set_all(port: int, topic: str, count: int, timing: dict[str, Any]) -> None:
-    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=60) as http:
+    def set_some(first: int) -> None:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as link:
+            for number in range(first, count, CONNECTION_COUNT):
+                body = json.dumps({"value": f"{number:100}", **timing}).encode()
+                link.request("PUT", f"/topics/{topic}/schedules/s{number}", body, {"Content-Type": "application/json"})
+                answer = link.getresponse()
+                assert answer.read() and answer.status == 200, answer.status
 
-        def set_one(number: int) -> None:
-            body = {"value": f"{number:100}", **timing}
-            http.put(f"/topics/{topic}/schedules/s{number}", json=body).raise_for_status()
-
-        with ThreadPoolExecutor(2) as pool:
-            list(pool.map(set_one, range(count)))
+    with ThreadPoolExecutor(CONNECTION_COUNT) as pool:
+        list(pool.map(set_some, range(CONNECTION_COUNT)))
 
 
 def idle_cpu_s(broker: BrokerProcess) -> float:
@@ -70,9 +75,10 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=10_000, help="number of schedules")
     count = parser.parse_args().count
     with tempfile.TemporaryDirectory() as path, BrokerProcess(Path(path)) as broker:
-        httpx.get(f"http://127.0.0.1:{broker.port}/healthz", trust_env=False, timeout=60)
+        with logmq.Client(f"127.0.0.1:{broker.port}") as log:
+            log.create_topic("ticks")
         without_s, before = idle_cpu_s(broker), broker.memory_bytes()
-        met = [measure(broker, "spread", count, {"every_ms": 60_000})]
+        met = [measure(broker, "spread", count, {"every_ms": 20_000})]
         met.append(measure(broker, "all at once", count, {"cron": "* * * * *", "timezone": "Europe/Berlin"}))
         set_all(broker.port, "ticks", count, {"every_ms": 86_400_000})
         with_s = idle_cpu_s(broker)

@@ -39,7 +39,7 @@ from logmq.storage.calls import all_stored, wait_for_capacity
 _log = logger(__name__)
 
 _STEP_COUNT = 1000
-"""Ticks of one topic that are encoded before other clients get their turn, in some 5 ms."""
+"""Ticks of one topic that are encoded before other clients get their turn, in some 15 ms."""
 _BATCH_SIZE = 256 * KIB
 _RECORD_OVERHEAD_SIZE = 32
 _TOPICS_AT_ONCE = 100
@@ -83,6 +83,7 @@ class _Tick:
 class _Delivery:
     """The appending of a partition's batch in the outbox."""
 
+    task: asyncio.Task[None]
     waiting: list[Entry] = field(default_factory=list)
     """Schedules that are due, and whose messages go to the same partition."""
     failure: str | None = None
@@ -177,10 +178,11 @@ class Scheduler:
                 self._due[topic][name] = None
         self._set_timer()
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     # -- sending -----------------------------------------------------------------------------------------------------
 
@@ -195,8 +197,15 @@ class Scheduler:
                     found = [self.table.get(topic, name) for name in names]
                     # A schedule that was replaced meanwhile has been planned again.
                     await self._step([entry for entry in found if entry is not None and entry.wake_ms is None])
+                if len(names) == _STEP_COUNT:
+                    await self._wait_for_deliveries(topic)
         finally:
             del self._due[topic]
+
+    async def _wait_for_deliveries(self, topic: str) -> None:
+        """Without this wait, a long backlog would be encoded again after each delivery."""
+        if tasks := [one.task for partition, one in self._deliveries.items() if partition.topic == topic]:
+            await asyncio.wait(tasks, timeout=SCHEDULE_RETRY_S)
 
     async def _step(self, entries: list[Entry]) -> None:
         """Send the ticks of some schedules of one topic. Each is then planned again, or waits for a delivery."""
@@ -302,8 +311,7 @@ class Scheduler:
         return producer_id, epoch + 1
 
     def _start_delivery(self, partition: TopicPartition) -> None:
-        self._deliveries[partition] = _Delivery()
-        self._start(self._deliver(partition))
+        self._deliveries[partition] = _Delivery(self._start(self._deliver(partition)))
 
     async def _deliver(self, partition: TopicPartition) -> None:
         delivery = self._deliveries[partition]

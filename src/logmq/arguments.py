@@ -40,12 +40,18 @@ def check_count(value: Any, name: str, least: int = 0) -> int:
     return int(value)
 
 
-def check_seconds(duration: Any, name: str) -> float:
-    """Return the seconds of a `Duration`, which must not be negative. Raises: TypeError, ValueError."""
+def seconds_of(duration: Any, name: str) -> float:
+    """Return the seconds of a `Duration`. Raises: TypeError."""
     plain = native(duration)
     seconds = plain.total_seconds() if isinstance(plain, timedelta) else plain
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise TypeError(f"{name} must be a number of seconds or a timedelta, not {type(duration).__name__}")
+    return seconds
+
+
+def check_seconds(duration: Any, name: str) -> float:
+    """Return the seconds of a `Duration`, which must not be negative. Raises: TypeError, ValueError."""
+    seconds = seconds_of(duration, name)
     if not seconds >= 0:  # also refuses NaN
         raise ValueError(f"{name} must be 0 or more seconds, not {seconds}")
     return seconds

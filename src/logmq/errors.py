@@ -152,12 +152,10 @@ class GroupHasMembers(RequestError):
 
 
 class MessageTooLarge(RequestError):
-    """A message is larger than its topic allows."""
+    """A message is larger than its topic, or a schedule, allows."""
 
-    def __init__(self, size: int, limit: int) -> None:
-        super().__init__(
-            f"the message is too large: {size} bytes, but the topic allows at most {limit} (max.message.bytes)"
-        )
+    def __init__(self, size: int, limit: int, rule: str = "the topic allows at most {} (max.message.bytes)") -> None:
+        super().__init__(f"the message is too large: {size} bytes, but {rule.format(limit)}")
         self.size = size
         self.limit = limit
 

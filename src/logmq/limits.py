@@ -811,6 +811,10 @@ SCHEDULES_MAX = 50_000
 SCHEDULES_SIZE_MAX = 16 * MIB
 """Bytes of all schedules as they are stored. A snapshot of their table is one append."""
 
+SCHEDULES_PER_OWNER_MAX = 1000
+SCHEDULES_PER_OWNER_SIZE_MAX = 1 * MIB
+"""The share of those two limits for an owner who is not a superuser, if access rules are enforced."""
+
 SCHEDULE_MESSAGE_SIZE_MAX = 64 * KIB
 """Bytes of the key, value and headers of a schedule's message."""
 

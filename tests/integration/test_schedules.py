@@ -7,16 +7,17 @@ import logging
 import subprocess
 import sys
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import UTC, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import httpx
 import pytest
 from tests.integration import broker as processes
 from tests.integration.python.logs import until
-from tests.integration.test_queue_rights import Stage, directory_with_root, stage  # noqa: F401 - fixtures
+from tests.integration.test_queue_rights import PASSWORD, Stage, directory_with_root, stage  # noqa: F401 - fixtures
 
 import logmq
 from logmq.broker.schedules import scheduler, schedules
@@ -111,6 +112,29 @@ def test_a_clock_that_is_set_back_is_reported_and_repeats_no_tick(broker: Broker
     broker.move_time(2 * HOUR_S)
     first_ms, second_ms = tick_times(topic)
     assert (second_ms - first_ms, topic.schedules()[0].problem) == (HOUR_S * 1000, None)
+
+
+def test_a_new_timing_repeats_no_tick_after_the_clock_was_set_back(broker: Broker) -> None:
+    topic = broker.topic("t")
+    first_ms = next_ms(topic.schedule("s", b"x", cron="0 * * * *"))
+    broker.move_time(HOUR_S)
+    now_ms = broker._clock.now_ms
+    broker._clock.now_ms = lambda: now_ms() - 2 * HOUR_S * 1000
+    changed = topic.schedule("s", b"x", cron="0 */1 * * *")
+    assert next_ms(changed) == first_ms + HOUR_S * 1000 and "clock was set back" in changed.problem
+    broker.move_time(2 * HOUR_S)
+    assert tick_times(topic) == [first_ms]
+
+
+@pytest.mark.parametrize("timing", [{"cron": "0 0 29 2 *"}, {"every": 5 * HOUR_S}])
+def test_a_new_timing_keeps_an_overdue_tick(broker: Broker, timing: dict[str, Any]) -> None:
+    topic = broker.topic("t")
+    first_ms = next_ms(topic.schedule("s", b"x", every=HOUR_S))
+    broker.alter_topic("t", settings={"cleanup.policy": "compact"})  # which refuses a tick without a key
+    broker.move_time(HOUR_S)
+    topic.schedule("s", b"x", key="k", **timing)
+    broker.move_time(2)
+    assert tick_times(topic) == [first_ms]
 
 
 def test_a_clock_that_is_set_forward_is_noticed(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -229,6 +253,45 @@ def test_invalid_schedules_are_refused(broker: Broker, http: httpx.Client, monke
         assert http.put(f"/topics/{path}", json=HOURLY | body).json().get("code") == code, (path, code)
 
 
+@pytest.mark.parametrize(
+    ("body", "code", "words"),
+    [
+        (HOURLY | {"value": "x" * 70_000}, "MESSAGE_TOO_LARGE", "but a schedule allows at most 65536"),
+        (HOURLY | {"headers": {"logmq-job-dedup-id": "a"}}, "INVALID_SCHEDULE", "as duplicates"),
+        (HOURLY | {"headers": {"logmq-job-delay": "soon"}}, "INVALID_JOB_HEADER", "soon"),
+        (HOURLY | {"every_ms": 367 * 86_400_000}, "INVALID_SCHEDULE", "at most 366 days"),
+        ({"every_ms": 1000}, "INVALID_INPUT", "value"),
+    ],
+)
+def test_an_invalid_schedule_is_explained_and_creates_no_topic(
+    broker: Broker, http: httpx.Client, body: dict[str, Any], code: str, words: str
+) -> None:
+    response = http.put("/topics/t/schedules/s", json=body)
+    assert (response.json().get("code"), broker.topics()) == (code, [])
+    assert words in response.text and "max.message.bytes" not in response.text
+
+
+def test_a_null_value_is_a_tombstone(broker: Broker, http: httpx.Client) -> None:
+    http.put("/topics/t/schedules/a", json=HOURLY | {"value": None}).raise_for_status()
+    broker.topic("t").schedule("b", None, every=HOUR_S)
+    broker.move_time(HOUR_S)
+    assert [one.value for one in broker.topic("t").read()] == [None, None]
+
+
+def test_an_interval_out_of_range_is_explained(broker: Broker) -> None:
+    for every, words in [(-1, "at least 1 second, not -1 seconds$"), (timedelta(days=367), "at most 366 days$")]:
+        with pytest.raises(logmq.InvalidSchedule, match=words):
+            broker.topic("t").schedule("s", b"x", every=every)
+
+
+def test_a_time_zone_can_be_an_object(broker: Broker) -> None:
+    topic = broker.topic("t")
+    for zone, name in [(ZoneInfo("Asia/Tokyo"), "Asia/Tokyo"), (UTC, "UTC")]:
+        assert topic.schedule("s", b"x", cron="0 3 * * *", timezone=zone).timezone == name
+    with pytest.raises(TypeError, match="ZoneInfo"):
+        topic.schedule("s", b"x", cron="0 3 * * *", timezone=9)
+
+
 async def test_the_async_client_has_the_same_calls(broker: Broker) -> None:
     async with logmq.AsyncClient(broker.address) as log:
         topic = log.topic("t", type=str)
@@ -250,6 +313,9 @@ def test_the_command_line_sets_lists_and_deletes_schedules(broker: Broker) -> No
     assert run("delete", "t", "s")[0] == 0
     code, words = run("delete", "t", "s")
     assert code != 0 and "has no schedule 's'" in words
+    assert run("list", "t")[0] == 0
+    code, words = run("list", "typo")
+    assert code != 0 and "there is no topic 'typo'" in words
 
 
 @pytest.mark.long
@@ -313,6 +379,36 @@ def test_ticks_are_written_with_the_current_rights_of_the_owner(
     topic.schedule("s", b"x", every=HOUR_S)  # the new owner gets the overdue tick
     stage.broker.move_time(0)
     assert stage.values("t") == [b"x", b"x"]
+
+
+def test_one_user_cannot_use_up_the_shared_size_limit(stage: Stage) -> None:  # noqa: F811
+    stage.log.create_topic("t")
+    stage.allow("write topic:t")
+    large = HOURLY | {"value": "x" * 64_000}
+    with httpx.Client(base_url=stage.http.base_url, trust_env=False, auth=("ada", PASSWORD)) as ada:
+        answers = [ada.put(f"/topics/t/schedules/s{number}", json=large).json() for number in range(13)]
+    assert [one.get("code") for one in answers] == [None] * 12 + ["TOO_MANY_SCHEDULES"]
+    assert "1 MiB for the schedules of User:ada, who is not a superuser" in str(answers[-1])
+    for number in range(13):
+        stage.log.topic("t").schedule(f"root{number}", b"x" * 64_000, every=HOUR_S)
+
+
+def test_a_schedule_counts_against_the_limit_of_its_current_owner(
+    stage: Stage,  # noqa: F811
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def set_as_ada(name: str, value: str = "x") -> int:
+        return stage.call("PUT", f"/topics/t/schedules/{name}", "ada", json=HOURLY | {"value": value}).status_code
+
+    monkeypatch.setattr(schedules, "SCHEDULES_PER_OWNER_MAX", 1, raising=False)
+    topic = stage.log.topic("t")
+    topic.schedule("roots", b"x", every=HOUR_S)
+    stage.allow("write topic:t")
+    assert [set_as_ada("a"), set_as_ada("b"), set_as_ada("roots"), set_as_ada("a", "new")] == [200, 409, 409, 200]
+    topic.schedule("a", b"x", every=HOUR_S)
+    assert set_as_ada("b") == 200
+    topic.delete_schedule("b")
+    assert set_as_ada("c") == 200
 
 
 def test_ticks_are_charged_to_the_quota_of_the_owner(stage: Stage) -> None:  # noqa: F811

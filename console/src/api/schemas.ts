@@ -480,10 +480,10 @@ export interface components {
             problem: string | null;
         };
         NewSchedule: {
+            value: unknown;
             cron?: string | null;
             timezone?: string | null;
             every_ms?: number | null;
-            value?: unknown;
             key?: unknown;
             headers?: {
                 [key: string]: string | components["schemas"]["Base64"] | null;

@@ -6,7 +6,7 @@ import asyncio
 import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
 from logmq.api.arguments.settings import seeds_of
@@ -428,7 +428,7 @@ class AsyncTopic(TopicHandle[T]):
         *,
         cron: str | None = None,
         every: Duration | None = None,
-        timezone: str | None = None,
+        timezone: str | tzinfo | None = None,
         key: Key | None = None,
         headers: Headers | None = None,
     ) -> ScheduleInfo:
@@ -438,7 +438,8 @@ class AsyncTopic(TopicHandle[T]):
 
         - `name` identifies the schedule within the topic. An existing schedule with that name is replaced. Its next
           tick stays as it is unless the timing changes, so every process of an application can call this at start-up.
-        - `cron` is an expression with five fields, and `timezone` an IANA name for it; UTC by default.
+        - `cron` is an expression with five fields, or a shorthand such as `@daily`. Its `timezone` is an IANA name, a
+          `ZoneInfo` or `datetime.UTC`, which is the default.
         - `every` (seconds or a `timedelta`) is an interval instead. The first tick comes one interval from now.
         - `value`, `key` and `headers` are the same as for `send`.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -280,7 +280,7 @@ class Topic(TopicHandle[T]):
         *,
         cron: str | None = None,
         every: Duration | None = None,
-        timezone: str | None = None,
+        timezone: str | tzinfo | None = None,
         key: Key | None = None,
         headers: Headers | None = None,
     ) -> ScheduleInfo:
@@ -290,7 +290,8 @@ class Topic(TopicHandle[T]):
 
         - `name` identifies the schedule within the topic. An existing schedule with that name is replaced. Its next
           tick stays as it is unless the timing changes, so every process of an application can call this at start-up.
-        - `cron` is an expression with five fields, and `timezone` an IANA name for it; UTC by default.
+        - `cron` is an expression with five fields, or a shorthand such as `@daily`. Its `timezone` is an IANA name, a
+          `ZoneInfo` or `datetime.UTC`, which is the default.
         - `every` (seconds or a `timedelta`) is an interval instead. The first tick comes one interval from now.
         - `value`, `key` and `headers` are the same as for `send`.
 

@@ -33,7 +33,7 @@ def set_request(
 ) -> HttpRequest[ScheduleAnswer]:
     """The request that creates or replaces a schedule. Raises: InvalidSchedule, InvalidTopicName."""
     pairs = [Header(header, None if data is None else Base64(data)) for header, data in headers]
-    body = NewSchedule(cron, timezone, every_ms, _raw(value), _raw(key), pairs or None)
+    body = NewSchedule(_raw(value), cron, timezone, every_ms, _raw(key), pairs or None)
     return SET_SCHEDULE(body, topic=topic, schedule=check_schedule_name(name))
 
 

@@ -132,6 +132,10 @@ class Security:
             raise UnknownUser(principal.name)
         self._access_of(principal, address).require(Operation.WRITE, ResourceType.TOPIC, topic)
 
+    def is_restricted(self, user: str) -> bool:
+        """Whether access rules apply to a principal: they are enforced, and it is not a superuser."""
+        return self.required and not self.is_superuser(Principal.parse(user))
+
     def charge_produce(self, user: str, size: int) -> float:
         """Charge so many bytes to a principal's produce quota. Returns the seconds until its debt is paid off."""
         bucket = self.quotas.rates_of(Principal.parse(user)).produce

@@ -81,7 +81,7 @@ def test_the_first_schedule_waits_for_the_end_of_a_rolling_upgrade(
         with logmq.Client(f"127.0.0.1:{new.port}") as log:
             log.create_topic("t")
         url = f"http://127.0.0.1:{new.port}/topics/t/schedules/s"
-        refused = httpx.put(url, json={"every_ms": 1000}, trust_env=False, timeout=60)
+        refused = httpx.put(url, json={"every_ms": 1000, "value": "x"}, trust_env=False, timeout=60)
         assert refused.status_code == 503 and "finish the upgrade" in refused.text
         brokers.upgrade(old.port)
         brokers.await_share(*brokers.running.values())

@@ -32,6 +32,28 @@ def test_daylight_saving_time_neither_skips_nor_doubles_a_tick(zone: str, expres
         assert (cron.after(now), cron.latest(first, now), cron.latest(second, now)) == (third, second, second)
 
 
+@pytest.mark.parametrize(
+    ("expression", "days_and_hours"),
+    [
+        ("@hourly", ["2027-01-01 01", "2027-01-01 02"]),
+        *[(name, ["2027-01-02 00", "2027-01-03 00"]) for name in ("@daily", "@midnight", "@DAILY")],
+        ("@weekly", ["2027-01-03 00", "2027-01-10 00"]),
+        ("@monthly", ["2027-02-01 00", "2027-03-01 00"]),
+        *[(name, ["2028-01-01 00", "2029-01-01 00"]) for name in ("@yearly", "@annually")],
+        ("0 0 * * SAT-SUN", ["2027-01-02 00", "2027-01-03 00", "2027-01-09 00"]),
+        ("0 0 * * tue,sat-sun", ["2027-01-02 00", "2027-01-03 00", "2027-01-05 00"]),
+        ("0 0 * * MON-SUN", ["2027-01-02 00", "2027-01-03 00", "2027-01-04 00"]),
+        ("0 0 * * SUN-SUN", ["2027-01-03 00", "2027-01-10 00"]),
+        ("*/60 */24 * * *", ["2027-01-02 00", "2027-01-03 00"]),
+    ],
+)
+def test_shorthands_and_ranges_that_end_on_sunday(expression: str, days_and_hours: list[str]) -> None:
+    timing, time_ms = timing_of(expression, None, None), ms("2027-01-01 00:00Z")  # a Friday
+    for expected in days_and_hours:
+        time_ms = timing.after(time_ms)
+        assert time_ms == ms(f"{expected}:00Z")
+
+
 def test_missed_ticks_are_replaced_by_the_latest() -> None:
     now = ms("2037-06-01 12:00:30Z")
     assert Cron("* * * * *", "UTC").latest(ms("2027-01-01 00:00Z"), now) == ms("2037-06-01 12:00Z")
@@ -49,7 +71,11 @@ def test_missed_ticks_are_replaced_by_the_latest() -> None:
         (("1," * 300 + "1 * * * *", None, None), "cron", "longer than"),
         *[(("0 3 * * *", zone, None), "timezone", "unknown time zone") for zone in ("Mars/Olympus", "Europe", "")],
         *[(("0 3 * * *", zone, None), "timezone", "unknown time zone") for zone in ("../UTC", "localtime", "zone.tab")],
-        ((None, None, 999), "every_ms", "from 1 second"),
+        (("0 3 * * *", "posixrules", None), "timezone", "unknown time zone"),
+        (("@reboot", None, None), "cron", "or be one of @hourly"),
+        (("*/90 * * * *", None, None), "cron", "step 90 .* minute .* every"),
+        (("0 1,2-20/25 * * *", None, None), "cron", "step 25 .* hour .* every"),
+        ((None, None, 999), "every_ms", "at least 1 second, not 999 ms"),
         ((None, "UTC", 1000), "timezone", "only to a cron expression"),
         ((None, None, None), "cron", "either"),
         (("0 3 * * *", None, 1000), "cron", "not both"),

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import UTC, timedelta
 from typing import Any
 
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
 from logmq.api.job_reports import ScheduleInfo
 from logmq.api.record import time_of
-from logmq.arguments import check_seconds, checked
+from logmq.arguments import checked, seconds_of
 from logmq.client.schedules import listed_schedules, set_request
-from logmq.errors import InvalidSchedule, UnknownSchedule
-from logmq.limits import SCHEDULE_INTERVAL_MAX_MS
-from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
+from logmq.errors import UnknownSchedule
+from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_interval, check_schedule_name
 
 
 class ScheduleAdmin:
@@ -32,7 +31,7 @@ class ScheduleAdmin:
             self._topic,
             checked(name, str, "a schedule name"),
             cron=None if cron is None else checked(cron, str, "cron"),
-            timezone=None if timezone is None else checked(timezone, str, "timezone"),
+            timezone=None if timezone is None else _zone_name(timezone),
             every_ms=None if every is None else _interval_ms(every),
             value=None if value is None else self._codec.encode(value),
             key=None if key is None else bytes_of(key, "key"),
@@ -59,10 +58,21 @@ class ScheduleAdmin:
 
 
 def _interval_ms(every: object) -> int:
-    seconds = check_seconds(every, "every")
-    if not 1 <= seconds <= SCHEDULE_INTERVAL_MAX_MS / 1000:
-        raise InvalidSchedule(f"every must be from 1 second to 366 days, not {seconds:g} seconds", "every")
+    seconds = seconds_of(every, "every")
+    check_interval(seconds * 1000, f"{seconds} seconds", "every")
     return round(seconds * 1000)
+
+
+def _zone_name(zone: object) -> str:
+    if isinstance(zone, str):
+        return zone
+    if zone == UTC:
+        return "UTC"
+    from zoneinfo import ZoneInfo  # noqa: PLC0415 - a name does not need it
+
+    if isinstance(zone, ZoneInfo) and zone.key is not None:
+        return zone.key
+    raise TypeError(f"timezone must be an IANA name, a ZoneInfo that has one, or datetime.UTC, not {zone!r}")
 
 
 def _info(schedule: ScheduleAnswer) -> ScheduleInfo:

@@ -15,7 +15,7 @@ from logmq.errors import InvalidSchedule, MessageTooLarge
 from logmq.limits import SCHEDULE_MESSAGE_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER, header_at
-from logmq.records.job_headers import with_due_time
+from logmq.records.job_headers import DEDUP_ID, with_due_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append, ProducerBatch
 
@@ -23,17 +23,20 @@ NAME_HEADER = "logmq-schedule"
 TIME_HEADER = "logmq-schedule-time"
 
 
-def check_message(topic: TopicMetadata, definition: Definition, now_ms: int) -> None:
-    """Check that a topic accepts the messages of a schedule.
+def check_message(message: Content, now_ms: int) -> None:
+    """Check that a schedule can have this message, whatever its topic.
 
-    Raises: InvalidSchedule, InvalidJobHeader, MessageTooLarge, KeyMissing.
+    Raises: InvalidSchedule, InvalidJobHeader, MessageTooLarge.
     """
-    for name, _ in definition.headers:
+    for name, _ in message.headers:
         if name in {NAME_HEADER, TIME_HEADER}:
             raise InvalidSchedule(f"the broker adds the header {name} itself; leave it out", "headers")
-    if (size := Content(definition.value, definition.key, definition.headers).size) > SCHEDULE_MESSAGE_SIZE_MAX:
-        raise MessageTooLarge(size, SCHEDULE_MESSAGE_SIZE_MAX)
-    checked_size(topic, message_of(definition, now_ms))
+        if name == DEDUP_ID:
+            reason = f"with the header {name}, queues would drop later ticks as duplicates"
+            raise InvalidSchedule(f"{reason}; leave it out, since each tick is sent once", "headers")
+    if message.size > SCHEDULE_MESSAGE_SIZE_MAX:
+        raise MessageTooLarge(message.size, SCHEDULE_MESSAGE_SIZE_MAX, "a schedule allows at most {}")
+    with_due_time(message.headers, now_ms)
 
 
 def checked_size(topic: TopicMetadata, message: Content) -> int:

@@ -54,6 +54,10 @@ class ScheduleOwners(Protocol):
         """Check that a principal at this address may write to a topic. Raises: NotAuthorized, UnknownUser."""
         ...
 
+    def is_restricted(self, user: str) -> bool:
+        """Whether access rules apply to a principal: they are enforced, and it is not a superuser."""
+        ...
+
     def charge_produce(self, user: str, size: int) -> float:
         """Charge so many bytes to a user's produce quota. Returns the seconds until its debt is paid off."""
         ...

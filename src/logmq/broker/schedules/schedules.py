@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from logmq.broker.schedules.messages import check_message
+from logmq.broker.schedules.messages import checked_size, message_of
 from logmq.broker.schedules.scheduler import Scheduler, ScheduleServices, has_topic
 from logmq.broker.schedules.table import Definition, Deleted, Entry, Schedule, ScheduleTable, size_of
 from logmq.broker.schedules.timing import Cron
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.errors import RequestError, RetriableError, TooManySchedules, UnknownSchedule, UnknownTopic
-from logmq.limits import MIB, SCHEDULES_MAX, SCHEDULES_SIZE_MAX
+from logmq.limits import MIB, SCHEDULES_MAX, SCHEDULES_PER_OWNER_MAX, SCHEDULES_PER_OWNER_SIZE_MAX, SCHEDULES_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore
@@ -48,8 +49,9 @@ class Schedules:
         self._services = services
         self._logs = logs = services.logs
         self._store = store
-        self._reserved_count = self._reserved_size = 0
-        """What the schedules that are being stored will add to the table."""
+        self._reserved_counts: Counter[str | None] = Counter()
+        self._reserved_sizes: Counter[str | None] = Counter()
+        """What the schedules that are being stored will add for each owner, and under None to the whole table."""
         self.coordinators = Coordinators(store, logs.topics, SCHEDULES_TOPIC, self._load, router=logs.cluster.router)
 
     async def _load(self, partition: TopicPartition) -> Scheduler:
@@ -69,13 +71,14 @@ class Schedules:
     # -- setting -----------------------------------------------------------------------------------------------------
 
     async def set(self, definition: Definition) -> ScheduleAnswer:
-        """Create or replace a schedule. Its next tick stays as it is unless its timing changes.
+        """Create or replace a schedule. Its next tick stays as it is if it is due, or if the timing is the same.
 
+        Its message must have passed `check_message`.
         Durability: as an append, when it returns.
-        Raises: as `check_message`; TooManySchedules, UnknownTopic, RetriableError, Unavailable.
+        Raises: as `checked_size`; TooManySchedules, UnknownTopic, RetriableError, Unavailable.
         """
         topic = self._logs.check_producible(TopicPartition(definition.topic, 0), keyed=True)
-        check_message(topic, definition, self._services.clock.now_ms())
+        checked_size(topic, message_of(definition, self._services.clock.now_ms()))
         if not await self._exists():
             await self._check_versions()
         await self.coordinators.open()
@@ -113,28 +116,40 @@ class Schedules:
         return await table.in_order(definition.topic, change)
 
     def _row_of(self, before: Entry | None, definition: Definition) -> Schedule:
-        if before is not None and not has_topic(self._logs, definition.topic, before.definition.topic_id):
-            before = None
-        if before is not None and before.definition.timing == definition.timing:
-            return Schedule(definition, before.since_ms, before.next_ms, before.last_ms)
         now_ms = self._services.clock.now_ms()
-        return Schedule(definition, now_ms, definition.timing.after(now_ms), None if before is None else before.last_ms)
+        if before is None or not has_topic(self._logs, definition.topic, before.definition.topic_id):
+            return Schedule(definition, now_ms, definition.timing.after(now_ms))
+        if before.definition.timing == definition.timing or before.next_ms <= now_ms:
+            return Schedule(definition, before.since_ms, before.next_ms, before.last_ms)
+        since_ms = max(now_ms, before.last_ms or 0)  # the clock may have been set back
+        return Schedule(definition, since_ms, definition.timing.after(since_ms), before.last_ms)
 
     @contextmanager
     def _reserving(self, table: ScheduleTable, before: Entry | None, definition: Definition) -> Iterator[None]:
         """Count a schedule against the limits while it is being stored. Raises: TooManySchedules."""
-        count, size = int(before is None), max(0, size_of(definition) - (0 if before is None else before.size))
-        if count and table.count + self._reserved_count >= SCHEDULES_MAX:
-            raise TooManySchedules(f"{SCHEDULES_MAX} schedules")
-        if size and table.size + self._reserved_size + size > SCHEDULES_SIZE_MAX:
-            raise TooManySchedules(f"{SCHEDULES_SIZE_MAX // MIB} MiB for all schedules")
-        self._reserved_count += count
-        self._reserved_size += size
+        owner, size = definition.owner.principal, size_of(definition)
+        owned = before if before is not None and before.definition.owner.principal == owner else None
+        counts = Counter({None: int(before is None), owner: int(owned is None)})
+        sizes = Counter({None: size - (before.size if before else 0), owner: size - (owned.size if owned else 0)})
+        counts, sizes = +counts, +sizes  # only growth is checked and reserved
+        self._reserved_counts += counts
+        self._reserved_sizes += sizes
         try:
+            if self._services.owners.is_restricted(owner):
+                whose = f"of {owner}, who is not a superuser"
+                if counts[owner] and table.owner_counts[owner] + self._reserved_counts[owner] > SCHEDULES_PER_OWNER_MAX:
+                    raise TooManySchedules(f"{SCHEDULES_PER_OWNER_MAX} schedules {whose}")
+                owned_size = table.owner_sizes[owner] + self._reserved_sizes[owner]
+                if sizes[owner] and owned_size > SCHEDULES_PER_OWNER_SIZE_MAX:
+                    raise TooManySchedules(f"{SCHEDULES_PER_OWNER_SIZE_MAX // MIB} MiB for the schedules {whose}")
+            if counts[None] and table.count + self._reserved_counts[None] > SCHEDULES_MAX:
+                raise TooManySchedules(f"{SCHEDULES_MAX} schedules")
+            if sizes[None] and table.size + self._reserved_sizes[None] > SCHEDULES_SIZE_MAX:
+                raise TooManySchedules(f"{SCHEDULES_SIZE_MAX // MIB} MiB for all schedules")
             yield
         finally:
-            self._reserved_count -= count
-            self._reserved_size -= size
+            self._reserved_counts -= counts
+            self._reserved_sizes -= sizes
 
     # -- deleting ----------------------------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ Delivered   takes a batch out of the outbox
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -121,6 +122,9 @@ class ScheduleTable(Table[Row]):
         self.count = 0
         self.size = 0
         """The sum of the sizes of all entries."""
+        self.owner_counts: Counter[str] = Counter()
+        self.owner_sizes: Counter[str] = Counter()
+        """As `count` and `size`, for each principal that owns schedules."""
 
     def __iter__(self) -> Iterator[Entry]:
         return (entry for entries in self.topics.values() for entry in entries.values())
@@ -154,8 +158,7 @@ class ScheduleTable(Table[Row]):
                 self._remove(definition.topic, definition.name)
                 added = Entry(definition, row.since_ms, row.next_ms, row.last_ms, size_of(definition))
                 self.topics.setdefault(definition.topic, {})[definition.name] = added
-                self.count += 1
-                self.size += added.size
+                self._tally(added, 1)
             case Deleted(topic, names):
                 for name in names:
                     self._remove(topic, name)
@@ -171,10 +174,18 @@ class ScheduleTable(Table[Row]):
 
     def _remove(self, topic: str, name: str) -> None:
         if self.get(topic, name) is not None:
-            self.count -= 1
-            self.size -= self.topics[topic].pop(name).size
+            self._tally(self.topics[topic].pop(name), -1)
             if not self.topics[topic]:
                 del self.topics[topic]
+
+    def _tally(self, entry: Entry, sign: int) -> None:
+        owner = entry.definition.owner.principal
+        self.count += sign
+        self.size += sign * entry.size
+        self.owner_counts[owner] += sign
+        self.owner_sizes[owner] += sign * entry.size
+        if not self.owner_counts[owner]:
+            del self.owner_counts[owner], self.owner_sizes[owner]
 
     def snapshot(self) -> Iterator[Row]:
         """All schedules, and then the outbox."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
@@ -9,9 +10,23 @@ from functools import lru_cache
 from msgspec import Struct
 
 from logmq.errors import InvalidSchedule, shown
-from logmq.limits import SCHEDULE_CRON_SIZE_MAX, SCHEDULE_INTERVAL_MAX_MS, SCHEDULE_INTERVAL_MIN_MS
+from logmq.limits import SCHEDULE_CRON_SIZE_MAX
+from logmq.wire.http.schedules import check_interval
 
 _EXAMPLE = "such as '0 3 * * *' (minute, hour, day of month, month, day of week)"
+_SHORTHANDS = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+_FIELD_SIZES = {"minute": 60, "hour": 24, "day of month": 31, "month": 12, "day of week": 7}
+_RANGE_TO_SUNDAY = re.compile(r"\b(MON|TUE|WED|THU|FRI|SAT|[1-6])-(?:SUN|0)\b", re.IGNORECASE)
+_LOCAL_ZONES = {"localtime", "posixrules"}
+"""Files in the time zone database that can differ between the brokers of a cluster."""
 
 
 class Interval(Struct, frozen=True, tag="interval"):
@@ -58,15 +73,12 @@ def timing_of(cron: str | None, timezone: str | None, every_ms: int | None) -> T
     if cron is not None and every_ms is None:
         if len(cron) > SCHEDULE_CRON_SIZE_MAX:
             raise InvalidSchedule(f"the cron expression is longer than {SCHEDULE_CRON_SIZE_MAX} characters", "cron")
-        if len(fields := cron.split()) != 5:
-            raise InvalidSchedule(f"the cron expression {shown(cron)} must have five fields, {_EXAMPLE}", "cron")
-        return Cron(" ".join(fields), "UTC" if timezone is None else timezone)
+        return Cron(" ".join(cron.split()), "UTC" if timezone is None else timezone)
     if cron is not None or every_ms is None:
         raise InvalidSchedule("a schedule needs either a cron expression or an interval, and not both", "cron")
     if timezone is not None:
         raise InvalidSchedule("a time zone applies only to a cron expression, not to an interval", "timezone")
-    if not SCHEDULE_INTERVAL_MIN_MS <= every_ms <= SCHEDULE_INTERVAL_MAX_MS:
-        raise InvalidSchedule(f"the interval must be from 1 second to 366 days, not {every_ms} ms", "every_ms")
+    check_interval(every_ms, f"{every_ms} ms", "every_ms")
     return Interval(every_ms)
 
 
@@ -86,12 +98,28 @@ def _last_before(cron: Cron, time_ms: int) -> int:
 def _matches(cron: Cron, start_ms: int, *, reverse: bool) -> Iterator[int]:
     from cronsim import CronSim, CronSimError  # noqa: PLC0415 - intervals do not need it
 
+    start = datetime.fromtimestamp(start_ms / 1000, _zone(cron.timezone))
     try:
-        matches = CronSim(cron.expression, datetime.fromtimestamp(start_ms / 1000, _zone(cron.timezone)), reverse)
+        matches = CronSim(_five_fields(cron.expression), start, reverse)
     except CronSimError as error:
         reason = f"{str(error).lower()}; expected an expression {_EXAMPLE}"
         raise InvalidSchedule(f"invalid cron expression {shown(cron.expression)}: {reason}", "cron") from None
     return (round(match.timestamp() * 1000) for match in matches)
+
+
+def _five_fields(expression: str) -> str:
+    """The expression in the form that `cronsim` reads. Raises: InvalidSchedule."""
+    fields = _SHORTHANDS.get(expression.lower(), expression).split()
+    if len(fields) != len(_FIELD_SIZES):
+        forms = f"have five fields, {_EXAMPLE}, or be one of {', '.join(_SHORTHANDS)}"
+        raise InvalidSchedule(f"the cron expression {shown(expression)} must {forms}", "cron")
+    for field, (name, size) in zip(fields, _FIELD_SIZES.items(), strict=True):
+        for step in re.findall(r"/([0-9]+)", field):
+            if int(step) > size:
+                reason = f"the step {step} is larger than the {size} values of the {name} field"
+                advice = "for a fixed interval, use every (every_ms over HTTP) instead of cron"
+                raise InvalidSchedule(f"invalid cron expression {shown(expression)}: {reason}; {advice}", "cron")
+    return " ".join([*fields[:-1], _RANGE_TO_SUNDAY.sub(r"\1-7", fields[-1])])
 
 
 def _zone(name: str) -> tzinfo:
@@ -100,7 +128,7 @@ def _zone(name: str) -> tzinfo:
     from zoneinfo import ZoneInfo  # noqa: PLC0415
 
     try:
-        if name != "localtime":  # it would differ between the brokers of a cluster
+        if name not in _LOCAL_ZONES:
             return ZoneInfo(name)
     except (KeyError, ValueError, OSError, ImportError, TypeError):  # the last two come from the package tzdata
         pass

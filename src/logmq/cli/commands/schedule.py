@@ -17,6 +17,7 @@ from logmq.client.listings import needing_http
 from logmq.client.schedules import listed_schedules, set_request
 from logmq.config.quantities import show_duration
 from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
+from logmq.wire.http.topics import DESCRIBE_TOPIC
 
 _name = click.argument("name", help="The schedule's name.")
 
@@ -34,6 +35,8 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
     """List schedules with their next ticks and their problems."""
     with needing_http():
         schedules = over_http(server, lambda link: listed_schedules(link, topic))
+    if topic is not None and not schedules:
+        call(server, DESCRIBE_TOPIC(topic=topic))  # fails if the topic does not exist
     if output is OutputFormat.JSON:
         print_json(msgspec.to_builtins(schedules))
     elif schedules:

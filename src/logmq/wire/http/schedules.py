@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Raw, Struct
 
 from logmq.errors import InvalidSchedule, shown
-from logmq.limits import SCHEDULES_LISTED_MAX
+from logmq.limits import SCHEDULE_INTERVAL_MAX_MS, SCHEDULE_INTERVAL_MIN_MS, SCHEDULES_LISTED_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.producing import NO_TEXT, Header
 from logmq.wire.http.records import Base64
@@ -19,12 +19,10 @@ _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
 class NewSchedule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """When a schedule ticks, by either `cron` or `every_ms`, and the record that each tick appends."""
 
+    value: Annotated[Raw, Meta(description='a string, null, {"base64": ...} or any other JSON, kept as its text')]
     cron: Annotated[str, Meta(description="five fields, such as `0 3 * * *`")] | None = None
     timezone: Annotated[str, Meta(description="an IANA name, for `cron`; UTC by default")] | None = None
     every_ms: Annotated[int, Meta(description="the time between two ticks, at least 1000")] | None = None
-    value: Annotated[Raw, Meta(description='a string, null, {"base64": ...} or any other JSON, kept as its text')] = (
-        NO_TEXT
-    )
     key: Annotated[Raw, Meta(description="same form as the value; determines the partition")] = NO_TEXT
     headers: dict[str, str | Base64 | None] | list[Header] | None = None
 
@@ -66,6 +64,14 @@ def check_schedule_name(name: str) -> str:
         allowed = "use 1 to 249 letters, digits, dots, colons, underscores and hyphens"
         raise InvalidSchedule(f"{shown(name)} is not a schedule name: {allowed}", "name")
     return name
+
+
+def check_interval(every_ms: float, as_given: str, field: str) -> None:
+    """Check the time between two ticks, which the caller wrote as `as_given`. Raises: InvalidSchedule."""
+    if every_ms > SCHEDULE_INTERVAL_MAX_MS:
+        raise InvalidSchedule("the interval must be at most 366 days", field)
+    if not every_ms >= SCHEDULE_INTERVAL_MIN_MS:  # also refuses NaN
+        raise InvalidSchedule(f"the interval must be at least 1 second, not {as_given}", field)
 
 
 _SCHEDULE_PATH = "/topics/{topic}/schedules/{schedule}"

@@ -112,7 +112,7 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "GET /topics/{topic}/records/{offset}": ("/topics/orders/records/0", {}, ["read topic:orders"]),
     "PUT /topics/{topic}/schedules/{schedule}": (
         "/topics/orders/schedules/s",
-        {"json": {"every_ms": 60_000}},
+        {"json": {"every_ms": 60_000, "value": "x"}},
         ["write topic:orders"],
     ),
     "DELETE /topics/{topic}/schedules/{schedule}": ("/topics/orders/schedules/s", {}, ["write topic:orders"]),

@@ -6,6 +6,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
+from logmq.broker.schedules.messages import check_message
 from logmq.broker.schedules.table import Definition, Owner
 from logmq.broker.schedules.timing import timing_of
 from logmq.model import Format, check_topic_name
@@ -32,12 +33,13 @@ async def list_schedules(request: Request) -> Response:
 
 
 async def set_schedule(request: Request) -> Response:
-    """Create or replace a schedule. Its next tick does not move unless `cron`, `timezone` or `every_ms` changes."""
+    """Create or replace a schedule. Its next tick moves only if the timing changes and the tick is not yet due."""
     context, session = context_of(request), session_of(request)
     name, given = check_schedule_name(request.path_params["schedule"]), await json_of(request, _NEW_SCHEDULE)
     timing = timing_of(given.cron, given.timezone, given.every_ms)
     timing.after(context.clock.now_ms())  # an invalid schedule must not create its topic
     (message,) = contents_of([NewRecord(given.value, given.key, given.headers)], only_record)
+    check_message(message, context.clock.now_ms())
     owner = Owner(str(session.principal), session.address, session.is_user(session.principal.name))
     origin = ClientOrigin(context.broker, context.clock, session, context.security)
     await context.broker.refresh_topics()  # the schedule is tied to the topic, which may have been recreated just now

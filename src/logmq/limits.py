@@ -743,6 +743,9 @@ CLUSTER_HANDOVER_COMMITS = 32
 """Commits since a lane's checkpoint above which its leader writes another before handing the lane over: the lane is
 not served while the next leader reads an object for each."""
 
+CLUSTER_HANDOVER_MERGE_SIZE = 16 * MIB
+"""Bytes of small extents up to which that checkpoint also merges them: a stopping broker has 15 s for all its lanes."""
+
 CLUSTER_HANDOVER_LANES = 8
 """Lanes that one broker hands over at a time: these pause together while the others continue."""
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from logmq.checksum import crc32c
 from logmq.clock import Clock, DateChanges
 from logmq.config import Config
-from logmq.limits import CLUSTER_CHECKPOINT_COMMITS
+from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_HANDOVER_MERGE_SIZE
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.storage.cluster import garbage
@@ -31,7 +31,7 @@ from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.pipeline import Pipeline
 from logmq.storage.cluster.plan import AHEAD_MAX_MS
-from logmq.storage.cluster.segments import SegmentMerge
+from logmq.storage.cluster.segments import SegmentMerge, is_small
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout
 from logmq.storage.engine import HeldFrom, LogSpec, unheld_end
 
@@ -100,9 +100,15 @@ class ClusterMaintenance:
         Raises: NotLeader, Unavailable.
         """
         async with self.lock:
-            await self._checkpoint(lanes, merge=lanes is None)
+            await self._checkpoint(lanes, merge=lanes is None or self._is_quick_to_merge(lanes))
             if lanes is None:
                 await self._collect()
+
+    def _is_quick_to_merge(self, lanes: Collection[int]) -> bool:
+        """Whether a handover can wait for a merge. It saves the next leader a request for each commit of a table."""
+        logs = [log for lane in self._partitions.lanes.values() if lane.id in lanes for log in lane.logs.values()]
+        sizes = (extent.size for log in logs for extent in log.extents[log.find(log.settled) :] if is_small(extent))
+        return sum(sizes) <= CLUSTER_HANDOVER_MERGE_SIZE
 
     def has_commits(self) -> bool:
         """Whether there were commits since the last checkpoint."""
@@ -157,7 +163,7 @@ class ClusterMaintenance:
     async def _checkpoint(self, only: Collection[int] | None = None, *, merge: bool) -> None:
         """Merge small extents if `merge`, write the lanes into an object, and let their heads name it."""
         lanes = [lane for lane in self._partitions.lanes.values() if only is None or lane.id in only]
-        covered = self.commits if merge else 0
+        covered = self.commits if merge and only is None else 0
         if merge:
             settings = {spec.log_id: spec.settings for spec in self._partitions.specs()}
             await SegmentMerge(

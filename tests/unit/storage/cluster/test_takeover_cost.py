@@ -71,3 +71,20 @@ def test_lanes_are_handed_over_while_maintenance_holds_its_lock() -> None:
                 await settled(busy, await Broker(busy.world, "b").start())
 
     run(hand_over())
+
+
+def test_the_receiver_of_a_lane_does_not_read_each_commit() -> None:
+    """The former leader merges them first, from its cache."""
+
+    async def hand_over() -> None:
+        world = CountingWorld()
+        async with brokers("a", world=world) as (giver,):
+            await fill(giver)
+            receiver = await Broker(world, "b").start()
+            await settled(giver, receiver)
+            received = [partition for partition in PARTITIONS if receiver.member.store.leads(partition)]
+            for partition in received:
+                await receiver.member.store.read(partition, 0, 1 << 20)
+            assert received and not world.reads.total()
+
+    run(hand_over())

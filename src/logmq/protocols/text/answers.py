@@ -38,6 +38,9 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.GroupInUse: "GROUP_IN_USE",
     errors.UnknownQueue: "UNKNOWN_QUEUE",
     errors.TooManyQueues: "TOO_MANY_QUEUES",
+    errors.InvalidSchedule: "BAD_REQUEST",  # no text command raises these three
+    errors.UnknownSchedule: "BAD_REQUEST",
+    errors.TooManySchedules: "BAD_REQUEST",
     errors.InvalidJobHeader: "BAD_REQUEST",
     errors.InvalidJobId: "BAD_JOB_ID",
     errors.InvalidJobRequest: "BAD_REQUEST",

@@ -1,4 +1,4 @@
-"""Lists of topics, groups, queues and jobs, which the HTTP API returns in pages."""
+"""Lists of topics, groups, queues, jobs and schedules, which the HTTP API returns in pages."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import LIST_GROUPS, GroupLine, GroupsQuery
 from logmq.wire.http.queues import LIST_JOBS, LIST_QUEUES, JobsQuery, QueueLine, QueuesQuery
+from logmq.wire.http.schedules import LIST_SCHEDULES, ScheduleAnswer, SchedulesQuery
 from logmq.wire.http.topics import LIST_TOPICS, TopicLine, TopicsQuery
 from logmq.wire.job_state import JobState
 
@@ -79,6 +80,15 @@ async def listed_jobs(
         return LIST_JOBS(JobsQuery(state, after, size), group=group, topic=topic)
 
     return await _listed(caller, page, "jobs", kind, limit)
+
+
+async def listed_schedules(caller: Caller, topic: str | None) -> list[ScheduleAnswer]:
+    """The schedules of one topic or of all, sorted by topic and name. Raises: the errors of `caller`."""
+
+    def page(after: str, _: int) -> HttpRequest[Any]:
+        return LIST_SCHEDULES(SchedulesQuery(topic, after))
+
+    return (await _listed(caller, page, "schedules", list[ScheduleAnswer]))[0]
 
 
 async def _listed(

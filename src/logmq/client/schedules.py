@@ -1,4 +1,4 @@
-"""The requests for schedules that the Python API and the command line share."""
+"""The request that sets a schedule, which the Python API and the command line share."""
 
 from __future__ import annotations
 
@@ -6,18 +6,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from logmq.client.http_link import Caller
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.producing import NO_TEXT, Header
 from logmq.wire.http.records import Base64
-from logmq.wire.http.schedules import (
-    LIST_SCHEDULES,
-    SET_SCHEDULE,
-    NewSchedule,
-    ScheduleAnswer,
-    SchedulesQuery,
-    check_schedule_name,
-)
+from logmq.wire.http.schedules import SET_SCHEDULE, NewSchedule, ScheduleAnswer, check_schedule_name
 
 
 def set_request(
@@ -39,14 +31,3 @@ def set_request(
 
 def _raw(data: bytes | None) -> msgspec.Raw:
     return NO_TEXT if data is None else msgspec.Raw(msgspec.json.encode(Base64(data)))
-
-
-async def listed_schedules(caller: Caller, topic: str | None) -> list[ScheduleAnswer]:
-    """The schedules of one topic or of all, sorted by topic and name. Raises: the errors of `caller`."""
-    found: list[ScheduleAnswer] = []
-    after: str | None = ""
-    while after is not None:
-        page = await caller.call(LIST_SCHEDULES(SchedulesQuery(topic, after)))
-        found += page.schedules
-        after = page.next
-    return found

@@ -10,7 +10,8 @@ from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
 from logmq.api.job_reports import ScheduleInfo
 from logmq.api.record import time_of
 from logmq.arguments import checked, seconds_of
-from logmq.client.schedules import listed_schedules, set_request
+from logmq.client.listings import listed_schedules
+from logmq.client.schedules import set_request
 from logmq.errors import UnknownSchedule
 from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_interval, check_schedule_name
 

@@ -13,8 +13,8 @@ from logmq.cli.http_calls import call, over_http
 from logmq.cli.options import NameAndValue, OutputFormat, Quantity, format_option, parse_seconds, show_time
 from logmq.cli.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
-from logmq.client.listings import needing_http
-from logmq.client.schedules import listed_schedules, set_request
+from logmq.client.listings import listed_schedules, needing_http
+from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
 from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, cast
 from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.limits import REFUSED_COUNT_MAX
 from logmq.loading import import_unfrozen, import_without_hypothesis, loading
 from logmq.log_relay import logger
 from logmq.protocols.client_identity import own_address, session_of
@@ -23,7 +22,7 @@ from logmq.protocols.kafka.intake import Intake
 from logmq.protocols.text.connection import TextConnection
 from logmq.protocols.text.gathering import Gatherer
 from logmq.security.security import Security
-from logmq.server.refusal import Addresses, RefusingProtocol
+from logmq.server.refusal import Addresses, Refusals, RefusingProtocol
 
 if TYPE_CHECKING:
     from logmq.peers.service import PeerService
@@ -76,7 +75,7 @@ class Connections:
         if peers is not None:
             self._factories[WireProtocol.BROKER] = lambda _address: peers.new()
         self._intake = Intake(config.kafka_receive_queue_size_bytes, clock, self._loop)
-        self._refused: set[RefusingProtocol] = set()
+        self._refused = Refusals(self._loop)
         """Clients that are being refused, which do not count as connections."""
         self._undecided: set[Detector] = set()
         self._text: set[TextConnection] = set()
@@ -104,18 +103,11 @@ class Connections:
         """The protocol that refuses this client if a limit is reached, otherwise None. Counts refusals."""
         if len(self) >= self._connections_max:
             self._metrics.refused += 1
-            return self._refusal(_FULL % self._connections_max)
+            return self._refused.new(_FULL % self._connections_max)
         if self._addresses.is_full(address):
             self._metrics.refused_by_address += 1
-            return self._refusal(_ADDRESS_FULL % self._config.connections_per_address_max)
+            return self._refused.new(_ADDRESS_FULL % self._config.connections_per_address_max)
         return None
-
-    def _refusal(self, line: bytes) -> RefusingProtocol:
-        at_once = len(self._refused) >= REFUSED_COUNT_MAX
-        refusal = RefusingProtocol(line, loop=self._loop, at_once=at_once, on_end=self._refused.discard)
-        if not at_once:
-            self._refused.add(refusal)
-        return refusal
 
     def new(self, only: WireProtocol | None, address: str) -> asyncio.Protocol:
         """A protocol for a newly accepted client, on a listener for all protocols or for `only` one."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import cast
 
-from logmq.limits import REFUSED_TIME_MAX_S
+from logmq.limits import REFUSED_COUNT_MAX, REFUSED_TIME_MAX_S
 from logmq.protocols import refusals
 from logmq.protocols.detect import PREFIX_SIZE_MAX, WireProtocol, detect
 from logmq.security.failures import network_of
@@ -43,6 +43,27 @@ class Addresses:
         self._counts[network] -= 1
         if not self._counts[network]:
             del self._counts[network]
+
+
+class Refusals:
+    """The clients that are being refused. Beyond `REFUSED_COUNT_MAX`, a client is disconnected at once."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._open: set[RefusingProtocol] = set()
+
+    def __iter__(self) -> Iterator[RefusingProtocol]:
+        return iter(self._open)
+
+    def new(self, line: bytes, *, assumes_text: bool = True) -> RefusingProtocol:
+        """The protocol that refuses one more client. `line` is the answer in the text protocol."""
+        at_once = len(self._open) >= REFUSED_COUNT_MAX
+        refusal = RefusingProtocol(
+            line, loop=self._loop, at_once=at_once, on_end=self._open.discard, assumes_text=assumes_text
+        )
+        if not at_once:
+            self._open.add(refusal)
+        return refusal
 
 
 class RefusingProtocol(asyncio.Protocol):

@@ -13,12 +13,11 @@ from contextlib import ExitStack
 
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
-from logmq.limits import REFUSED_COUNT_MAX
 from logmq.log_relay import logger
 from logmq.server.engines import check_cluster_services
 from logmq.server.handshakes import Handshakes
 from logmq.server.listener import Listener
-from logmq.server.refusal import RefusingProtocol
+from logmq.server.refusal import Refusals, RefusingProtocol
 from logmq.server.tls import TlsContext
 from logmq.storage.objects.contract import ServiceTimeout
 
@@ -58,14 +57,11 @@ async def give_up_attempt(error: LogMQError) -> None:
 def _refuse_clients(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None, stack: ExitStack) -> None:
     """Answer every client with an error in its own protocol until `stack` ends. The sockets stay open."""
     loop = asyncio.get_running_loop()
-    refused: set[RefusingProtocol] = set()
+    refused = Refusals(loop)
 
     def refuse(_address: str) -> RefusingProtocol:
-        at_once = len(refused) >= REFUSED_COUNT_MAX
         # Kafka clients reconnect in crowds now, and some would take a line of text for a fatal error.
-        refusal = RefusingProtocol(_REFUSAL, loop=loop, at_once=at_once, on_end=refused.discard, assumes_text=False)
-        refused.add(refusal)
-        return refusal
+        return refused.new(_REFUSAL, assumes_text=False)
 
     connect = None if tls is None else Handshakes(tls, silence_s=config.idle_timeout_ms / 1000).connect
     for listening in sockets:

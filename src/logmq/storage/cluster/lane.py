@@ -43,6 +43,10 @@ class LaneLog:
         """The index of the first extent with a record of this time or later; the number of extents if there is none."""
         return bisect_left(self.extents, timestamp_ms, key=lambda extent: extent.timestamp_ms)
 
+    def unsettled_extents(self) -> list[Extent]:
+        """The extents that may still have to be moved into a segment."""
+        return self.extents[self.find(self.settled) :]
+
     def add(self, extent: Extent) -> None:
         """Append an extent."""
         assert extent.first_offset == self.next_offset, (extent, self.next_offset)

@@ -107,7 +107,7 @@ class ClusterMaintenance:
     def _is_quick_to_merge(self, lanes: Collection[int]) -> bool:
         """Whether a handover can wait for a merge. It saves the next leader a request for each commit of a table."""
         logs = [log for lane in self._partitions.lanes.values() if lane.id in lanes for log in lane.logs.values()]
-        sizes = (extent.size for log in logs for extent in log.extents[log.find(log.settled) :] if is_small(extent))
+        sizes = (extent.size for log in logs for extent in log.unsettled_extents() if is_small(extent))
         return sum(sizes) <= CLUSTER_HANDOVER_MERGE_SIZE
 
     def has_commits(self) -> bool:

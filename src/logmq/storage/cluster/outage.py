@@ -106,7 +106,7 @@ class StoreWatch:
             except ObjectMissing as error:
                 raise ServiceTimeout(f"{name} is missing, although it has just been written") from error
 
-        with suppress(TimeoutError, ServiceTimeout):
+        with suppress(TimeoutError):
             async with asyncio.timeout(TEST_S):
                 await until_answered(probe, _RETRY_S)
         has_written, has_read = objects.put_count > put_count, objects.get_count > get_count

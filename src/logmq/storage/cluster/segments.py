@@ -102,7 +102,7 @@ class SegmentMerge:
         while logs and size < CLUSTER_SEGMENT_SIZE:
             group.append(logs.popleft())
             log = group[-1][1]
-            for extent in log.extents[log.find(log.settled) :]:
+            for extent in log.unsettled_extents():
                 is_cold = is_small(extent) and extent.object.startswith(WAL) and self._cache.get(extent) is None
                 if is_cold and size < CLUSTER_SEGMENT_SIZE:
                     wanted.append(extent)

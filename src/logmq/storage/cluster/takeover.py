@@ -90,7 +90,7 @@ async def load(objects: Objects, heads: Mapping[int, Head], cache: ExtentCache |
 def _cache_records(lane: Lane, starts: Mapping[str, bytes], cache: ExtentCache) -> None:
     """Cache the extents within the first bytes of their objects. Loading a table would need a request for each."""
     for log in lane.logs.values():
-        for extent in log.extents[log.find(log.settled) :]:
+        for extent in log.unsettled_extents():
             data = starts.get(extent.object, b"")[extent.position : extent.position + extent.size]
             if data and len(data) == extent.size and crc32c(data) == extent.crc:
                 cache.put(extent, Buffers([data]))

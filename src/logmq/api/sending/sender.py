@@ -485,8 +485,7 @@ class Sender:
                 lane.queue[:0], lane.count_max = batch, len(batch) // 2
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
-                self._retire(lane)
-                _fail(_emptied(batch), OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
+                self._fail_in_doubt(lane, _emptied(batch), error)
             lane.retry = None
             _fail(batch, error)
             return None
@@ -516,9 +515,13 @@ class Sender:
         retry, batch, unsent = _retry_of(lane), lane.take(), _emptied(lane.queue)
         lane.retry = None
         if retry.in_doubt:
-            self._retire(lane)
-            _fail(_emptied(batch), OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
+            self._fail_in_doubt(lane, _emptied(batch), error)
         _fail(batch + unsent, error)
+
+    def _fail_in_doubt(self, lane: _Lane, batch: list[Outgoing], error: Exception) -> None:
+        """Fail messages that an earlier attempt may have stored."""
+        self._retire(lane)
+        _fail(batch, OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
 
     def _retire(self, lane: _Lane) -> None:
         """Stop using the lane's producer id for new batches, since its next sequence number is not known."""

@@ -1,0 +1,34 @@
+"""Avro schemas (Avro 1.12, "Schema Declaration" and "Schema Resolution").
+
+types.py          reads a schema's JSON, and resolves its names
+text.py           writes it as Avro's Java library does, which is what Confluent stores
+compatibility.py  asks Avro's Python library whether it is valid and compatible, and explains the answer
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from logmq.schemas.avro.compatibility import library_schema, problems
+from logmq.schemas.avro.text import text_of
+from logmq.schemas.avro.types import read_types
+from logmq.schemas.values import Forms, Problem, Source
+
+
+class ParsedAvro:
+    """A valid Avro schema."""
+
+    def __init__(self, source: Source) -> None:
+        self._types = read_types(source)
+        self._schema = library_schema(self._types)
+
+    def forms(self) -> Forms:
+        """Its canonical and normalized texts."""
+        return Forms(text_of(self._types, normalize=False), text_of(self._types, normalize=True))
+
+    def problems_reading(self, writer: ParsedAvro) -> Iterator[Problem]:
+        """Why this schema cannot read all that was written with the other."""
+        return problems(self._schema, writer._schema)
+
+
+parse = ParsedAvro

@@ -12,13 +12,22 @@ REFERENCES_SIZE_MAX = 4_000_000
 DEPTH_MAX = 200
 """Nested objects and arrays in the JSON of a schema. An Avro record in an optional field takes four levels."""
 
+PROTOBUF_DEPTH_MAX = 40
+"""Nested braces and brackets in a .proto file. protoc allows 31 nested messages."""
+
+PROTOBUF_TOKENS_MAX = 30_000
+"""Words and symbols in a .proto file without its comments: about 5,000 fields. The parser is slow."""
+
+PROTOBUF_FILES_KEPT = 128
+"""Parsed .proto files that a worker keeps, since earlier versions and references are needed again and again."""
+
 PROBLEMS_MAX = 20
 """Incompatibilities that one check reports."""
 
 MESSAGE_SIZE_MAX = 1_000
 """Characters of an error or an incompatibility. Libraries repeat whole schemas in theirs."""
 
-WORK_TIME_MAX_S = 5.0
+WORK_TIME_MAX_S = 10.0
 """Processor time for parsing one schema or comparing two. Unlike elapsed time, it does not depend on the load."""
 
 WORKER_MEMORY_MAX = 1024**3

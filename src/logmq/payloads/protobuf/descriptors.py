@@ -1,39 +1,22 @@
 """Compiled .proto files, together with what they import.
 
 Google's basic types come with the library. Confluent's serializers refer to their own files and to `google/type`
-without registering them, so these are here or in an optional package.
+without registering them, so these are in confluent.py or in an optional package.
 """
 
 from __future__ import annotations
 
 import importlib
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 
 from google.protobuf import descriptor_pb2, descriptor_pool
 
 from logmq.payloads.budget import UndecodablePayload
+from logmq.payloads.protobuf.confluent import CONFLUENT_FILES
 
 _GOOGLE = re.compile(r"(google/(?:type|protobuf)/[a-z_]+)\.proto")
-_FIELD = descriptor_pb2.FieldDescriptorProto
-_DECIMAL = descriptor_pb2.DescriptorProto(
-    name="Decimal",
-    field=[
-        _FIELD(name="value", number=1, type=_FIELD.TYPE_BYTES, label=_FIELD.LABEL_OPTIONAL),
-        _FIELD(name="precision", number=2, type=_FIELD.TYPE_UINT32, label=_FIELD.LABEL_OPTIONAL),
-        _FIELD(name="scale", number=3, type=_FIELD.TYPE_INT32, label=_FIELD.LABEL_OPTIONAL),
-    ],
-)
-_CONFLUENT: Mapping[str, descriptor_pb2.FileDescriptorProto] = {
-    each.name: each
-    for each in (
-        descriptor_pb2.FileDescriptorProto(name="confluent/meta.proto", package="confluent", syntax="proto3"),
-        descriptor_pb2.FileDescriptorProto(
-            name="confluent/type/decimal.proto", package="confluent.type", syntax="proto3", message_type=[_DECIMAL]
-        ),
-    )
-}
 
 
 def pool_of(files: Iterable[descriptor_pb2.FileDescriptorProto]) -> descriptor_pool.DescriptorPool:
@@ -46,7 +29,7 @@ def pool_of(files: Iterable[descriptor_pb2.FileDescriptorProto]) -> descriptor_p
         if name in added:
             return
         added.add(name)
-        file = by_name.get(name) or _well_known(name)
+        file = by_name.get(name) or well_known(name)
         if file is None:
             raise UndecodablePayload(f"the Protobuf schema imports {name}, which is not there")
         for other in file.dependency:
@@ -61,9 +44,10 @@ def pool_of(files: Iterable[descriptor_pb2.FileDescriptorProto]) -> descriptor_p
     return pool
 
 
-def _well_known(name: str) -> descriptor_pb2.FileDescriptorProto | None:
+def well_known(name: str) -> descriptor_pb2.FileDescriptorProto | None:
+    """The file of Google or Confluent with this path, if there is one."""
     if (match := _GOOGLE.fullmatch(name)) is None:
-        return _CONFLUENT.get(name)
+        return CONFLUENT_FILES.get(name)
     with suppress(ImportError):
         module = importlib.import_module(f"{match[1].replace('/', '.')}_pb2")
         return descriptor_pb2.FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)

@@ -14,7 +14,7 @@
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
     │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState
-    │   ├── InvalidSchedule, UnknownSchedule, TooManySchedules
+    │   ├── InvalidSchedule, UnknownSchedule, TooManySchedules, RegistryError
     │   └── OffsetOutOfRange
     ├── RetriableError          nothing was stored: the same request may work later
     │   ├── NotLeader           ask the leader
@@ -253,6 +253,14 @@ class TooManySchedules(RequestError):
         super().__init__(f"schedule limit reached ({limit}); delete schedules that are no longer needed")
 
 
+class RegistryError(RequestError):
+    """The schema registry refuses a request. `code` is the error code of Confluent's API."""
+
+    def __init__(self, code: int, message: str) -> None:
+        super().__init__(message)
+        self.code = int(code)
+
+
 class OffsetOutOfRange(RequestError):
     """The offset is before the first record that is still stored, or beyond the end."""
 
@@ -291,6 +299,10 @@ class ClusterNotAuthorized(NotAuthorized):
 
 class TransactionalIdNotAuthorized(NotAuthorized):
     """The client lacks a right on a transactional id."""
+
+
+class SubjectNotAuthorized(NotAuthorized):
+    """The client lacks a right on a subject of the schema registry."""
 
 
 class InvalidRule(RequestError):

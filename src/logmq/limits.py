@@ -528,6 +528,34 @@ REGISTRY_TIME_MAX_S = 5.0
 REGISTRY_FAILURE_KEPT_S = 10.0
 """How long a failure of the registry is cached, so that not every request waits for a dead one."""
 
+# -- The built-in schema registry --------------------------------------------------------------------------------------
+
+REGISTRY_SIZE_MAX = 256 * MIB
+"""Bytes of all schemas, versions and configs. One broker keeps them in memory."""
+
+REGISTRY_PER_OWNER_SIZE_MAX = 32 * MIB
+"""The share of that for a user who is not a superuser, if access rules are enforced."""
+
+REGISTRY_ROW_SIZE = 500
+"""Bytes that each of them is charged with besides its text: about what it takes in memory."""
+
+SUBJECT_SIZE_MAX = 1000
+"""Characters of a subject, which may be a topic's name followed by the full name of a record."""
+
+REGISTRY_METADATA_SIZE_MAX = 64 * KIB
+REGISTRY_METADATA_DEPTH_MAX = 16
+"""Bytes and nested levels of a config, and of a schema's metadata or rule set. They are parsed on the event loop."""
+
+REGISTRY_PAGE_COUNT_MAX = 1000
+REGISTRY_PAGE_SIZE_MAX = 32 * MIB
+"""Schemas in one response, as in Confluent's registry, and their bytes."""
+
+REGISTRY_CACHE_SIZE = 16 * MIB
+"""Bytes of cached Protobuf descriptors, and of schemas that were fetched from another broker."""
+
+REGISTRY_CACHE_S = 5.0
+"""How long a schema from another broker is cached, and so how long it may be served after its permanent deletion."""
+
 # -- HTTP: topics, groups, access --------------------------------------------------------------------------------------
 
 HTTP_PAGE_TOPICS_MAX = 10_000

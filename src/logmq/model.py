@@ -32,8 +32,12 @@ QUEUES_TOPIC = "__share_group_state"
 SCHEDULES_TOPIC = "__logmq_schedules"
 """The schedules of all topics. Without this topic there has never been one."""
 
+SCHEMAS_TOPIC = "__logmq_schemas"
+"""The schema registry. Without this topic it has never been changed."""
+
 INTERNAL_TOPICS = frozenset(
-    {OFFSETS_TOPIC, "__durable_streams", "__migration", QUEUES_TOPIC, SCHEDULES_TOPIC, TRANSACTIONS_TOPIC}
+    {OFFSETS_TOPIC, QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC}
+    | {"__durable_streams", "__migration"}
 )
 """The topics that belong to the broker. Other names that begin with `__` are free, as in Kafka: Debezium, Strimzi and
 Cruise Control use some."""

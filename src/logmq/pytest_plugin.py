@@ -36,7 +36,7 @@ def _broker() -> Iterator[Broker]:
 
 @pytest.fixture(scope="session")
 def logmq_broker() -> Iterator[Broker]:
-    """A broker for all tests; `logmq_broker.address` is where clients reach it."""
+    """A broker for all tests; `logmq_broker.address` is where clients reach it, and `registry_url` its registry."""
     yield from _broker()
 
 

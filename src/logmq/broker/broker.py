@@ -34,7 +34,7 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.metrics import Metrics
-from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, TopicMetadata, TopicPartition
+from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Membership, Meta
 
 if TYPE_CHECKING:
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from logmq.broker.producing.placement import KeyPlacement
     from logmq.broker.queues.queues import Queues
     from logmq.broker.queues.users import QueueUsers
+    from logmq.broker.registry.registry import Registry
     from logmq.broker.schedules.scheduler import ScheduleOwners
     from logmq.broker.schedules.schedules import Schedules
     from logmq.broker.streams.streams import Streams
@@ -105,7 +106,7 @@ class BrokerCore(TopicLogs):
         self.topics.on_gone(self._forget_topics)
         cluster.serve(store, self.topics.refresh)
         if router is not None:
-            for feature in (self.group_admin, self.transactions, running_writes, self.queues):
+            for feature in (self.group_admin, self.transactions, running_writes, self.queues, self.registry):
                 router.serve(feature)
 
     @classmethod
@@ -142,6 +143,8 @@ class BrokerCore(TopicLogs):
 
     async def stop(self) -> None:
         """Store what the queues have pending, and stop their background work. Call it before the store is closed."""
+        if "registry" in vars(self):
+            await self.registry.close()
         if "schedules" in vars(self):
             await self.schedules.coordinators.close()
         if "queues" in vars(self):
@@ -231,6 +234,21 @@ class BrokerCore(TopicLogs):
             self, self._clock, self._schedule_owners, lambda: self.key_placement, self.producer_ids.next
         )
         return Schedules(services, self._own_store)
+
+    # -- the schema registry -----------------------------------------------------------------------------------------
+
+    @property
+    def has_registry(self) -> bool:
+        """Whether the schema registry was ever changed."""
+        return SCHEMAS_TOPIC in self.topics.names()
+
+    @cached_property
+    def registry(self) -> Registry:
+        """The schema registry. A single broker imports it with its first request."""
+        from logmq.broker.registry.registry import Registry  # noqa: PLC0415
+
+        place = (self.config.objects or "").partition("?")[0].rpartition("@")[2].rstrip("/")  # without any secret
+        return Registry(self, self._own_store, self._clock, place)
 
     # -- topics -------------------------------------------------------------------------------------------------------
 

@@ -186,6 +186,11 @@ class Broker(Log):
         """The TCP port on which the broker listens. Starts the broker if necessary."""
         return self._thread().started.addresses[0][1]
 
+    @property
+    def registry_url(self) -> str:
+        """The URL of its schema registry, such as `http://127.0.0.1:41237`. Starts the broker if necessary."""
+        return f"{'https' if self._thread().started.config.tls == 'require' else 'http'}://{self.address}"
+
     # -- the calls of a client ---------------------------------------------------------------------------------------
 
     @property

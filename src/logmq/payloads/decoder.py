@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from logmq.clock import Clock
 from logmq.config.payload_encoding import PayloadEncoding
@@ -21,7 +21,7 @@ from logmq.records.records import BatchRecord
 from logmq.turns import in_thread
 
 if TYPE_CHECKING:
-    from logmq.payloads.registry import Registry
+    from logmq.payloads.registered import SchemaSource
 
 _log = logger(__name__)
 
@@ -33,15 +33,36 @@ _TOO_MANY = SchemaFailure(
 )
 
 
+class BuiltInRegistry(Protocol):
+    """The broker's own registry."""
+
+    @property
+    def is_used(self) -> bool:
+        """Whether it may have schemas, as far as this broker knows."""
+        ...
+
+    async def source(self) -> SchemaSource | None:
+        """Its schemas; None if it was never used."""
+        ...
+
+
 class Decoder:
     """Decodes with the schemas of one registry and one directory, if there are any."""
 
-    def __init__(self, clock: Clock, registry: str | None, registry_ca: Path | None, schema_dir: Path | None) -> None:
-        """`registry` is an address such as `https://user:password@registry:8081`."""
+    def __init__(
+        self,
+        clock: Clock,
+        registry: str | None,
+        registry_ca: Path | None,
+        schema_dir: Path | None,
+        built_in: BuiltInRegistry | None = None,
+    ) -> None:
+        """`registry` is an address such as `https://user:password@registry:8081`. It takes the place of `built_in`."""
+        self._built_in = built_in
         self._schemas = SchemaCache(clock)
         self._clock = clock
         self._registry_address, self._registry_ca = registry, registry_ca
-        self._registry: Registry | None = None
+        self._registry: SchemaSource | None = None
         self._threads = asyncio.Semaphore(DECODING_THREADS_MAX)
         self._files = None if schema_dir is None else SchemaFiles(schema_dir)
 
@@ -51,6 +72,8 @@ class Decoder:
         """Decode the key and value of each record. Callers take turns; if one is cancelled, its work ends at once."""
         fields = [field for each in records for field in (key_of(each, keys), value_of(each, values))]
         needed = list(dict.fromkeys(field.schema_key for field in fields if field.schema_key is not None))
+        if self._registry is None and any(isinstance(key, str) for key in needed):
+            await self._find_registry()
         found = await asyncio.gather(*[self._schema(key) for key in needed[:_SCHEMAS_AT_ONCE_MAX]])
         schemas = {**dict.fromkeys(needed, _TOO_MANY), **dict(zip(needed, found, strict=False))}
         decoded: list[DecodedPayload] = []
@@ -70,6 +93,7 @@ class Decoder:
         Headers inside compressed batches are not examined.
         """
         has_schemas = self._registry_address is not None or self._files is not None
+        has_schemas |= self._built_in is not None and self._built_in.is_used
         return not has_schemas and {keys.name, values.name} <= _READABLE and b"msgpack" not in data
 
     def hidden(
@@ -81,7 +105,8 @@ class Decoder:
     async def _schema(self, key: SchemaKey) -> Schema | SchemaFailure | None:
         """Look up a schema. Returns None if it needs a registry and none is set."""
         if isinstance(key, str):
-            return None if self._registry_address is None else await self._schemas.get(key, lambda: self._fetch(key))
+            registry = self._registry
+            return None if registry is None else await self._schemas.get(key, lambda: _load(registry, key))
         files = self._files
         if files is None and isinstance(key, Fingerprint):
             return SchemaFailure(f"an Avro schema with the {key} wrote it; set schema_dir, and put its file there", 0)
@@ -99,12 +124,20 @@ class Decoder:
         found = await self._schemas.get(key.value, lambda: files.find(key.value))
         return named if isinstance(found, SchemaFailure) and named is not None else found
 
-    async def _fetch(self, place: str) -> Schema:
-        """Fetch a schema from the registry. The first call imports the HTTP library on a thread."""
-        if self._registry is None:
+    async def _find_registry(self) -> None:
+        """Choose the registry. For one outside, this imports the HTTP library on a thread."""
+        if self._registry_address is not None:
             module = await asyncio.to_thread(import_module, "logmq.payloads.registry")
             self._registry = self._registry or module.Registry(self._registry_address, self._registry_ca, self._clock)
-        return await self._registry.load(place)
+        elif self._built_in is not None:
+            self._registry = await self._built_in.source() or self._registry
+
+
+async def _load(registry: SchemaSource, place: str) -> Schema:
+    """Load a schema from a registry. The first call imports the libraries of all formats on a thread."""
+    module = await asyncio.to_thread(import_module, "logmq.payloads.registered")
+    schema: Schema = await module.load_registered(registry, place)
+    return schema
 
 
 def _decode_all(

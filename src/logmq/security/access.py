@@ -14,6 +14,7 @@ from logmq.errors import (
     GroupNotAuthorized,
     NotAuthenticated,
     NotAuthorized,
+    SubjectNotAuthorized,
     TopicNotAuthorized,
     TransactionalIdNotAuthorized,
 )
@@ -31,6 +32,7 @@ _ERRORS: Mapping[ResourceType, type[NotAuthorized]] = {
     ResourceType.GROUP: GroupNotAuthorized,
     ResourceType.CLUSTER: ClusterNotAuthorized,
     ResourceType.TRANSACTIONAL_ID: TransactionalIdNotAuthorized,
+    ResourceType.SUBJECT: SubjectNotAuthorized,
 }
 
 

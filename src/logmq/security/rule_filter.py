@@ -32,6 +32,8 @@ class RuleFilter(Struct, frozen=True):
     host: str | None = None
     operation: Operation | None = None
     permission: Permission | None = None
+    except_type: ResourceType | None = None
+    """A type that is never selected."""
 
     def __post_init__(self) -> None:
         if self.host is not None:
@@ -41,6 +43,7 @@ class RuleFilter(Struct, frozen=True):
         """Whether the filter selects this rule."""
         return (
             self.type in (None, rule.type)
+            and self.except_type is not rule.type
             and self.principal in (None, rule.principal)
             and self.host in (None, rule.host)
             and self.operation in (None, rule.operation)

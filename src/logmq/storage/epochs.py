@@ -43,6 +43,8 @@ class Loss(Struct, frozen=True):
     """The epoch that this start opened."""
     first_producer_id: int = 0
     """Producers with smaller ids are from before it."""
+    time_ms: int = 0
+    """When it was. 0 if the directory was new, so that the schema registry counts its ids from 1."""
 
 
 class EpochEnd(NamedTuple):

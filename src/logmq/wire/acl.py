@@ -58,6 +58,8 @@ class ResourceType(IntEnum):
     GROUP = 3
     CLUSTER = 4
     TRANSACTIONAL_ID = 5
+    SUBJECT = 100
+    """A subject of the schema registry. Kafka has no such type, so its clients do not see these rules."""
 
 
 class Permission(IntEnum):
@@ -96,6 +98,9 @@ OPERATIONS: Mapping[ResourceType, frozenset[Operation]] = {
         }
     ),
     ResourceType.TRANSACTIONAL_ID: frozenset({Operation.WRITE, Operation.DESCRIBE}),
+    ResourceType.SUBJECT: frozenset(
+        {Operation.READ, Operation.WRITE, Operation.DELETE, Operation.DESCRIBE, Operation.ALTER_CONFIGS}
+    ),
 }  # fmt: skip
 """The operations that each type of resource supports. Source: Kafka's AclEntry.supportedOperations."""
 

@@ -34,7 +34,7 @@ def rules(draw: st.DrawFn) -> Rule:
     elif kind is ResourceType.TOPIC:
         name = draw(st.from_regex(r"[A-Za-z0-9._-]{1,20}", fullmatch=True))
     else:
-        name = draw(st.text(st.characters(exclude_characters="*"), min_size=1, max_size=20))
+        name = draw(st.text(st.characters(exclude_characters="*", codec="utf-8"), min_size=1, max_size=20))
     if pattern is Pattern.LITERAL and kind is not ResourceType.CLUSTER and draw(st.booleans()):
         name = "*"
     if kind is ResourceType.TOPIC and pattern is Pattern.LITERAL and name in {".", ".."}:

@@ -46,7 +46,8 @@ _user = click.argument("user", help="The user that the rule applies to; 'User:*'
 _operations = click.argument("operations", help="Comma-separated operations, such as read,write, or all.")
 _resource = click.argument(
     "resource",
-    help="topic:NAME, group:NAME, transactional_id:NAME or cluster. A trailing * matches a prefix: 'topic:logs.*'.",
+    help="topic:NAME, group:NAME, transactional_id:NAME, subject:NAME or cluster."
+    " A trailing * matches a prefix: 'topic:logs.*'.",
 )
 _deny = click.option("--deny", is_flag=True, help="A deny rule, which overrides all allow rules.")
 _host = click.option(

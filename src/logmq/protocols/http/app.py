@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from starlette.applications import Starlette
@@ -26,6 +28,7 @@ from logmq.protocols.http.problems import UNEXPECTED, answer_error, answer_probl
 from logmq.protocols.http.requests.body_budget import BodyBudget
 from logmq.protocols.http.requests.paths import Paths, route_path
 from logmq.protocols.http.routes import API_ROUTES, DURABLE_STREAM, OTHER_ROUTES
+from logmq.wire.http.registry import is_registry_path
 
 if TYPE_CHECKING:
     from logmq.peers.service import PeerService
@@ -37,7 +40,28 @@ def make_app(context: HttpContext) -> ASGIApp:
     app.state.context = context
     if context.broker.cluster.peering is not None:
         _serve_others(app, context, context.broker.cluster.peering.service)
-    return Guard(Paths(_sessions(BodyBudget(app), context)), context.config)
+    return Guard(Paths(_sessions(BodyBudget(_WithRegistry(app)), context)), context.config)
+
+
+class _WithRegistry:
+    """Passes the schema registry's requests to an application of their own, which the first of them imports."""
+
+    def __init__(self, app: Starlette) -> None:
+        self._app = app
+        self._registry: Starlette | None = None
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "http" and is_registry_path(scope["path"]):
+            await (self._registry or await self._load_registry())(scope, receive, send)
+        else:
+            await self._app(scope, receive, send)
+
+    async def _load_registry(self) -> Starlette:
+        module = await asyncio.to_thread(import_module, "logmq.protocols.http.registry.routes")
+        if self._registry is None:
+            self._registry = _starlette(_by_path(module.ROUTES, lambda route: route.endpoint))
+            self._registry.state = self._app.state
+        return self._registry
 
 
 def _starlette(routes: Sequence[BaseRoute]) -> Starlette:
@@ -110,8 +134,8 @@ async def _not_found(scope: Scope, receive: Receive, send: Send) -> None:
     raise HTTPException(404)
 
 
-async def _on_error(_: Request, error: Exception) -> Response:
-    return answer_error(cast(LogMQError, error))
+async def _on_error(request: Request, error: Exception) -> Response:
+    return answer_error(cast(LogMQError, error), request.scope["path"])
 
 
 async def _on_status(request: Request, error: Exception) -> Response:
@@ -123,15 +147,16 @@ async def _on_status(request: Request, error: Exception) -> Response:
     headers = {"Allow": ", ".join(allowed)} if status.status_code == _NOT_ALLOWED else None
     problem = problem_of_status(status)
     count_unmatched(request, problem)
-    return answer_problem(problem, headers)
+    return answer_problem(problem, headers, request.scope["path"])
 
 
 async def _on_disconnect(_: Request, __: Exception) -> Response:
     return Response(status_code=_CLIENT_GONE)
 
 
-async def _on_unexpected(_: Request, __: Exception) -> Response:
-    return answer_problem(UNEXPECTED)  # the error propagates to uvicorn, which logs it
+async def _on_unexpected(request: Request, _: Exception) -> Response:
+    """The error propagates to uvicorn, which logs it."""
+    return answer_problem(UNEXPECTED, path=request.scope["path"])
 
 
 _NOT_ALLOWED = 405

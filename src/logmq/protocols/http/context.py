@@ -56,8 +56,11 @@ class HttpContext:
         """The decoder of keys and values. The first caller waits for a thread that imports it."""
         if self._decoder is None:
             module, config = await asyncio.to_thread(import_module, "logmq.payloads.decoder"), self.config
+            own = await asyncio.to_thread(import_module, "logmq.broker.registry.decoding")
             if self._decoder is None:
-                made = module.Decoder(self.clock, config.schema_registry, config.schema_registry_ca, config.schema_dir)
+                outside = (config.schema_registry, config.schema_registry_ca)
+                built_in = own.DecodingSource(self.broker.registry)
+                made = module.Decoder(self.clock, *outside, config.schema_dir, built_in)
                 object.__setattr__(self, "_decoder", made)
         return cast("Decoder", self._decoder)
 

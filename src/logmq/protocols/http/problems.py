@@ -16,6 +16,7 @@ from starlette.exceptions import HTTPException
 from starlette.responses import Response
 
 from logmq import errors
+from logmq.wire.http import registry
 from logmq.wire.http.problems import Problem, RefusedReceipt
 
 MEDIA_TYPE = "application/problem+json"
@@ -262,6 +263,8 @@ def problem_of(error: errors.LogMQError, field: str | None = None) -> Problem:
         return msgspec.structs.replace(problem_of(error.cause, field or error.field), stored=error.stored)
     if isinstance(error, RequestProblem):
         return _problem(error.status, error.code, str(error), field or error.field)
+    if isinstance(error, errors.RegistryError):
+        return _problem(int(str(error.code)[:3]), registry.ErrorCode(error.code).name, str(error), None)
     status, code = next(_TABLE[kind] for kind in type(error).__mro__ if kind in _TABLE)
     detail = f"partition {error}" if isinstance(error, errors.Damaged) else str(error)
     return _problem(status, code, detail, field or field_of(error))
@@ -301,16 +304,20 @@ def _sentence(text: str) -> str:
     return text[:1].upper() + text[1:] if text.partition(" ")[0].rstrip(",:;").isalpha() else text
 
 
-def answer_problem(problem: Problem, headers: Mapping[str, str] | None = None) -> Response:
-    """The problem as a response."""
+def answer_problem(problem: Problem, headers: Mapping[str, str] | None = None, path: str = "") -> Response:
+    """The problem as a response. At a `path` of the schema registry it has the format that its clients expect."""
+    if registry.is_registry_path(path):
+        known = registry.ErrorCode.__members__.get(problem.code)
+        error = registry.ErrorAnswer(known or _REGISTRY_CODES.get(problem.status, problem.status), problem.detail)
+        return Response(msgspec.json.encode(error), problem.status, headers, registry.MEDIA_TYPE)
     return Response(msgspec.json.encode(problem), problem.status, headers, MEDIA_TYPE)
 
 
-def answer_error(error: errors.LogMQError) -> Response:
+def answer_error(error: errors.LogMQError, path: str = "") -> Response:
     """An error as a response."""
     if isinstance(error, Rendered):
         return error.answer()
-    return answer_problem(problem_of(error), headers_of(error))
+    return answer_problem(problem_of(error), headers_of(error), path)
 
 
 def headers_of(error: errors.LogMQError) -> dict[str, str]:
@@ -328,6 +335,7 @@ def headers_of(error: errors.LogMQError) -> dict[str, str]:
     return headers
 
 
+_REGISTRY_CODES = {403: 40301, 500: 50001}
 _LOGINS_RETRY_AFTER_S = 60
 _PATH = re.compile(r" - at `(?:key in )?\$?\.?([^`]*)`$")
 _NAME = re.compile(r"(?:unknown|missing required) field `([^`]*)`")

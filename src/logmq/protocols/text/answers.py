@@ -38,7 +38,8 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.GroupInUse: "GROUP_IN_USE",
     errors.UnknownQueue: "UNKNOWN_QUEUE",
     errors.TooManyQueues: "TOO_MANY_QUEUES",
-    errors.InvalidSchedule: "BAD_REQUEST",  # no text command raises these three
+    errors.InvalidSchedule: "BAD_REQUEST",  # no text command raises these four
+    errors.RegistryError: "BAD_REQUEST",
     errors.UnknownSchedule: "BAD_REQUEST",
     errors.TooManySchedules: "BAD_REQUEST",
     errors.InvalidJobHeader: "BAD_REQUEST",
@@ -62,6 +63,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.GroupNotAuthorized: "NOT_AUTHORIZED",
     errors.ClusterNotAuthorized: "NOT_AUTHORIZED",
     errors.TransactionalIdNotAuthorized: "NOT_AUTHORIZED",
+    errors.SubjectNotAuthorized: "NOT_AUTHORIZED",
     errors.InvalidRule: "BAD_ACL",
     errors.UnknownRule: "UNKNOWN_ACL",
     errors.TooManyRules: "TOO_MANY_ACLS",

@@ -71,7 +71,10 @@ class Continuity:
         history = msgspec.json.decode(entries[HISTORY], type=_History) if HISTORY in entries else None
         reason = self._reason_for_loss(history, topics) if had_meta else f"{META} was missing"
         current = next_epoch(last.current, now_ms, after_loss=reason is not None)
-        loss = last.loss if reason is None else Loss(current, await self._first_producer_id(now_ms))
+        loss = last.loss
+        if reason is not None:
+            time_ms = max(now_ms, loss.time_ms) if had_meta or found else 0
+            loss = Loss(current, await self._first_producer_id(now_ms), time_ms)
         # Records that the history does not cover may be marked with any epoch, so they count as those of epoch 0.
         uncovered = {topic.id for topic in (topics if history is None else found)}
         earlier = {} if history is None else history.ends

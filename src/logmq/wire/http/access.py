@@ -12,7 +12,7 @@ from logmq.wire.http.call import Call, Query
 from logmq.wire.login_method import Method
 
 _Operation = Annotated[str, Meta(description="read, write, create, describe, ... or all")]
-ResourceTypeName = Literal["topic", "group", "cluster", "transactional_id"]
+ResourceTypeName = Literal["topic", "group", "cluster", "transactional_id", "subject"]
 
 
 class RuleFields(Struct, frozen=True, forbid_unknown_fields=True):

@@ -59,7 +59,7 @@ class Guard:
             if not allowed:
                 _check_same_site(scope, headers, origin)
         except RequestProblem as problem:
-            await answer_error(problem)(scope, receive, answering)
+            await answer_error(problem, scope["path"])(scope, receive, answering)
             return
         if allowed and _is_preflight(scope, headers):
             await _preflight(headers)(scope, receive, answering)

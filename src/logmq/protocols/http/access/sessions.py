@@ -86,7 +86,7 @@ class SessionMiddleware:
         requests.failed(problem.code)
         if not isinstance(error, NotAuthenticated):  # without an attempt to log in, nothing was refused
             self._security.audit.refused(session, "login", str(error), claimed=session.claimed)
-        return answer_problem(problem, {**headers_of(error), **challenge(connection, error)})
+        return answer_problem(problem, {**headers_of(error), **challenge(connection, error)}, connection.scope["path"])
 
 
 def _is_open(path: str) -> bool:

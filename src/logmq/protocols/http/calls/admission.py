@@ -40,7 +40,7 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
         if route.call.query is None and request.scope["query_string"]:
             query_of(request, Query)
         if takes_body:
-            _check_encoding(request)
+            check_encoding(request)
         if takes_json:
             _check_is_json(request)
         if offered:
@@ -68,7 +68,7 @@ async def _refresh_topic(topic: str, broker: BrokerCore) -> None:
             await broker.topics.find(topic)
 
 
-def _check_encoding(request: Request) -> None:
+def check_encoding(request: Request) -> None:
     """Raises: UnsupportedMediaType."""
     encoding = request.headers.get("content-encoding", "identity").strip().lower()
     if encoding != "identity":

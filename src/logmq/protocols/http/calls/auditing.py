@@ -33,6 +33,11 @@ def note_principal(request: Request) -> None:
     request.scope[_PRINCIPAL] = session_of(request).principal
 
 
+def audit_change(request: Request, action: str) -> None:
+    """Audit a change that only the handler knows of."""
+    _done(request, action)
+
+
 def audit_creation(request: Request) -> None:
     """Audit the creation of a stream's topic. Only the handler knows, as the call also accepts an existing one."""
     _done(request, "topic.create")

@@ -9,6 +9,7 @@ The table of calls has the quota of each.
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import AsyncIterable, AsyncIterator
 
@@ -76,3 +77,11 @@ async def wait_to_produce(request: Request) -> None:
     if bucket.delay() > HTTP_QUOTA_WAIT_MAX_S:
         _check("produce", bucket)
     await bucket.paid()
+
+
+async def wait_for_quota(quota: str, bucket: Bucket) -> None:
+    """Wait for as long as the user's present debt takes to pay off. Raises: Throttled: that would be too long."""
+    if (delay_s := bucket.delay()) > HTTP_QUOTA_WAIT_MAX_S:
+        _check(quota, bucket)
+    if delay_s > 0:
+        await asyncio.sleep(delay_s)

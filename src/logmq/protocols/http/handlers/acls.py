@@ -108,4 +108,5 @@ _TYPES: dict[str, ResourceTypeName] = {
     "group": "group",
     "cluster": "cluster",
     "transactional_id": "transactional_id",
+    "subject": "subject",
 }

@@ -186,6 +186,11 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_schedules": Family("gauge", "Schedules of a topic", ("topic",)),
     "logmq_schedule_problems": Family("gauge", "Schedules that report a problem, and send no ticks", ("topic",)),
     "logmq_schedule_ticks_total": Family("counter", "Messages that schedules have sent", ("topic",)),
+    # Schema registry
+    "logmq_registry_subjects": Family("gauge", "Subjects, including softly deleted ones"),
+    "logmq_registry_versions": Family("gauge", "Versions of all these subjects"),
+    "logmq_registry_schemas": Family("gauge", "Schemas, each with its own id"),
+    "logmq_registry_size_bytes": Family("gauge", "What counts against the registry's size limit"),
     # As kafka_exporter has them
     "kafka_brokers": Family("gauge", "Number of live brokers"),
     "kafka_broker_info": Family("gauge", "1 for each broker", ("id", "address")),

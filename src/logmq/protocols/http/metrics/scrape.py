@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.queue_series import queue_series
+from logmq.protocols.http.metrics.registry_series import registry_series
 from logmq.protocols.http.metrics.schedule_series import schedule_series
 from logmq.protocols.http.metrics.series import group_series, partition_series
 from logmq.security.access import Access
@@ -46,7 +47,8 @@ async def scrape(context: HttpContext, access: Access, address: str, accept: str
     await asyncio.sleep(0)
     queues = await queue_series(context, open_metrics=open_metrics)
     schedules = await schedule_series(context.broker, open_metrics=open_metrics)
-    body = b"".join([process, few.removesuffix(_EOF), *map(str.encode, (partitions, groups, queues, schedules))])
+    series = (partitions, groups, queues, schedules, registry_series(context.broker))
+    body = b"".join([process, few.removesuffix(_EOF), *map(str.encode, series)])
     if not open_metrics:
         return Scrape("text/plain; version=0.0.4; charset=utf-8", body)
     return Scrape(f"{OPEN_METRICS}; version=1.0.0; charset=utf-8", body + _EOF)

@@ -215,6 +215,7 @@ def _filter_of(acl_filter: requests.DescribeAcls | requests.DeleteAclsFilter) ->
             acl_filter.host_filter,
             _filter_member(Operation, acl_filter.operation, _OPERATIONS, "operation"),
             _filter_member(Permission, acl_filter.permission_type, _PERMISSIONS, "permission type"),
+            except_type=ResourceType.SUBJECT,
         )
     except InvalidRule:
         return None
@@ -235,7 +236,7 @@ def _fields_of(rule: Rule) -> Fields:
 
 
 def _member(kind: type[M], number: int, what: str) -> M:
-    if number in tuple(kind):
+    if number in tuple(kind) and kind(number) is not ResourceType.SUBJECT:
         return kind(number)
     raise ApiError(ErrorCode.invalid_request, f"Invalid {what}: {number}.")
 

@@ -1,0 +1,295 @@
+"""The registry's table, in memory and as rows of JSON in the only partition of `__logmq_schemas`.
+
+Schema      gives an id to a content. The row of its first version follows in the same append
+Version     makes a schema a version of a subject
+Deleted     deletes versions of a subject, softly or permanently. A schema goes with its last version
+Retired     keeps the id of a schema that is gone from being used again
+Setting     sets or removes the config or the mode of a subject, or of the whole registry
+NextId      says where the count of ids continues
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from typing import Literal, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from logmq.broker.registry.contents import Content
+from logmq.broker.tables.table import Table
+from logmq.limits import REGISTRY_ROW_SIZE
+from logmq.log_relay import logger
+from logmq.model import TopicPartition
+from logmq.storage.engine import LogStore
+from logmq.turns import in_turns
+
+_log = logger(__name__)
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+GLOBAL = ""
+"""In place of a subject: the whole registry."""
+WRITING = "writing"
+"""The key of all rows. Subjects share ids and refer to each other, so changes are stored one at a time."""
+
+SettingKind = Literal["config", "mode"]
+
+
+class Schema(Struct, frozen=True, gc=False, tag="schema"):
+    """A content with its id. `owner` is the principal that the row is charged to, as in the other rows."""
+
+    id: int
+    guid: str
+    content: Content
+    owner: str
+
+
+class Version(Struct, frozen=True, gc=False, tag="version", omit_defaults=True):
+    """One version of a subject."""
+
+    subject: str
+    number: int
+    schema_id: int
+    time_ms: int
+    owner: str
+    is_deleted: bool = False
+
+
+class Deleted(Struct, frozen=True, tag="deleted"):
+    """Versions of a subject were deleted."""
+
+    subject: str
+    numbers: list[int]
+    is_permanent: bool
+
+
+class Retired(Struct, frozen=True, gc=False, tag="retired"):
+    """The id of a schema that is gone, and the digest of its content; None if the content was lost."""
+
+    id: int
+    digest: str | None
+    owner: str
+
+
+class Setting(Struct, frozen=True, gc=False, tag="setting"):
+    """A config as a JSON object, or a mode. None removes it."""
+
+    kind: SettingKind
+    subject: str
+    value: str | None
+    owner: str
+
+
+class NextId(Struct, frozen=True, tag="next_id"):
+    """Lower ids may have been given out. `place` is where a cluster kept its objects then; empty on a single broker."""
+
+    id: int
+    place: str
+
+
+_Owned = Schema | Version | Retired | Setting
+Row = _Owned | Deleted | NextId
+_ROWS = msgspec.json.Decoder(Row)
+
+
+def size_of(row: Row) -> int:
+    """The bytes that a row is charged with while it is in the table."""
+    match row:
+        case Schema():
+            return REGISTRY_ROW_SIZE + row.content.size
+        case Version():
+            return REGISTRY_ROW_SIZE + len(row.subject)
+        case Retired():
+            return REGISTRY_ROW_SIZE
+        case Setting(value=str(value)):
+            return REGISTRY_ROW_SIZE + len(row.subject) + len(value)
+        case _:
+            return 0
+
+
+class RegistryTable(Table[Row]):
+    """All subjects and schemas."""
+
+    def __init__(self, store: LogStore, partition: TopicPartition) -> None:
+        super().__init__(store, partition)
+        self.schemas: dict[int, Schema] = {}
+        self.subjects: dict[str, dict[int, Version]] = {}
+        """The versions of each subject in ascending order, including the softly deleted ones."""
+        self.retired: dict[int, Retired] = {}
+        self.settings: dict[tuple[SettingKind, str], Setting] = {}
+        self.next_id = NextId(1, "")
+        self.uses: dict[int, dict[tuple[str, int], None]] = {}
+        """The subjects and version numbers of each schema."""
+        self.ids_by_content: dict[Content, list[int]] = {}
+        self.ids_by_guid: dict[str, list[int]] = {}
+        """Only an import gives several ids to one content."""
+        self.referrers: dict[tuple[str, int], dict[int, None]] = {}
+        """The ids of the schemas that refer to each version."""
+        self.version_count = 0
+        self.size = 0
+        self.owner_sizes: Counter[str] = Counter()
+        self.has_lost_rows = False
+        self._names: list[str] | None = None
+
+    async def load(self) -> None:
+        """See `Table.load`. A crash may have left a schema without its version, and damage the reverse."""
+        await super().load()
+        async for schema_id in in_turns(self.schemas.keys() - self.uses.keys()):
+            self._retire(schema_id)
+
+    @property
+    def names(self) -> list[str]:
+        """The subjects, sorted."""
+        if self._names is None:
+            self._names = sorted(self.subjects)
+        return self._names
+
+    def setting(self, kind: SettingKind, subject: str) -> str | None:
+        """What was set for exactly this subject."""
+        found = self.settings.get((kind, subject))
+        return None if found is None else found.value
+
+    def versions_with(self, schema_id: int) -> list[Version]:
+        """The versions that are this schema, including the softly deleted ones."""
+        return [self.subjects[subject][number] for subject, number in self.uses.get(schema_id, ())]
+
+    # -- rows --------------------------------------------------------------------------------------------------------
+
+    def encode(self, row: Row) -> bytes:
+        """The row as JSON."""
+        return msgspec.json.encode(row)
+
+    def decode(self, data: bytes) -> Row:
+        """The opposite of `encode`. Brokers of earlier versions let clients write anything to the table's topic."""
+        try:
+            row: Row = _ROWS.decode(data)
+        except (msgspec.DecodeError, UnicodeError) as error:
+            _log.error("a row of the schema registry is invalid", extra={"reason": str(error)})
+            self.rows_lost()
+            return Deleted(GLOBAL, [], is_permanent=False)
+        return row
+
+    def key(self, row: Row) -> str:
+        """The same for all rows."""
+        return WRITING
+
+    def rows_lost(self) -> None:
+        """See `Table.rows_lost`."""
+        self.has_lost_rows = True
+
+    def apply(self, row: Row) -> None:
+        """Change the state. A row may repeat an earlier one that was stored although its write reported an error."""
+        match row:
+            case Schema():
+                self._add_schema(row)
+            case Version() if row.schema_id in self.schemas:
+                self._add_version(row)
+            case Version():
+                self.apply(Retired(row.schema_id, None, row.owner))
+            case Deleted():
+                self._delete(row)
+            case Retired():
+                self._charge(self.retired.get(row.id), row)
+                self.retired[row.id] = row
+            case Setting():
+                self._charge(self.settings.pop((row.kind, row.subject), None), row)
+                if row.value is not None:
+                    self.settings[row.kind, row.subject] = row
+            case NextId():
+                self.next_id = NextId(max(row.id, self.next_id.id), row.place)
+
+    def _add_schema(self, schema: Schema) -> None:
+        if schema.id in self.schemas:
+            self._remove_schema(schema.id)
+        self._charge(self.retired.pop(schema.id, None), schema)
+        self.schemas[schema.id] = schema
+        self.ids_by_content.setdefault(schema.content, []).append(schema.id)
+        self.ids_by_guid.setdefault(schema.guid, []).append(schema.id)
+        for reference in schema.content.references:
+            self.referrers.setdefault((reference.subject, reference.version), {})[schema.id] = None
+
+    def _remove_schema(self, schema_id: int) -> Schema:
+        schema = self.schemas.pop(schema_id)
+        self._charge(schema, None)
+        _unlist(self.ids_by_content, schema.content, schema_id)
+        _unlist(self.ids_by_guid, schema.guid, schema_id)
+        for referenced in {(reference.subject, reference.version) for reference in schema.content.references}:
+            _discard(self.referrers, referenced, schema_id)
+        return schema
+
+    def _retire(self, schema_id: int) -> None:
+        schema = self._remove_schema(schema_id)
+        self.apply(Retired(schema_id, schema.content.digest, schema.owner))
+
+    def _add_version(self, version: Version) -> None:
+        versions = self.subjects.get(version.subject)
+        if versions is None:
+            versions = self.subjects[version.subject] = {}
+            if self._names is not None:
+                insort(self._names, version.subject)
+        before, last = versions.get(version.number), next(reversed(versions), 0)
+        versions[version.number] = version
+        self.uses.setdefault(version.schema_id, {})[version.subject, version.number] = None
+        self._charge(before, version)
+        if before is None:
+            self.version_count += 1
+            if version.number < last:
+                self.subjects[version.subject] = dict(sorted(versions.items()))
+        elif before.schema_id != version.schema_id:
+            self._release(before)
+
+    def _delete(self, row: Deleted) -> None:
+        versions = self.subjects.get(row.subject, {})
+        for version in [versions[number] for number in row.numbers if number in versions]:
+            if row.is_permanent:
+                del versions[version.number]
+                self.version_count -= 1
+                self._charge(version, None)
+                self._release(version)
+            else:
+                versions[version.number] = msgspec.structs.replace(version, is_deleted=True)
+        if not versions and self.subjects.pop(row.subject, None) is not None and self._names is not None:
+            del self._names[bisect_left(self._names, row.subject)]
+
+    def _release(self, version: Version) -> None:
+        _discard(self.uses, version.schema_id, (version.subject, version.number))
+        if version.schema_id not in self.uses:
+            self._retire(version.schema_id)
+
+    def _charge(self, removed: _Owned | None, added: _Owned | None) -> None:
+        for row, sign in ((removed, -1), (added, 1)):
+            if row is not None:
+                size = sign * size_of(row)
+                self.size += size
+                self.owner_sizes[row.owner] += size
+
+    # -- snapshots ---------------------------------------------------------------------------------------------------
+
+    def snapshot(self) -> Iterator[Row]:
+        """All rows that count."""
+        yield self.next_id
+        yield from self.retired.values()
+        yield from self.settings.values()
+        yield from self.schemas.values()
+        for versions in self.subjects.values():
+            yield from versions.values()
+
+    def snapshot_size(self) -> int:
+        """An estimate in bytes. A damaged log is never trimmed, as a file that is put back may still repair it."""
+        return self.end if self.has_lost_rows else self.size
+
+
+def _unlist(index: dict[K, list[int]], key: K, schema_id: int) -> None:
+    index[key].remove(schema_id)
+    if not index[key]:
+        del index[key]
+
+
+def _discard(index: dict[K, dict[V, None]], key: K, member: V) -> None:
+    del index[key][member]
+    if not index[key]:
+        del index[key]

@@ -1,0 +1,48 @@
+"""What all calls of the registry have in common: rights, quotas, metrics and the audit log."""
+
+from __future__ import annotations
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.broker.registry.table import GLOBAL
+from logmq.protocols.http.access.sessions import access_of, session_of
+from logmq.protocols.http.calls.admission import check_encoding
+from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
+from logmq.protocols.http.calls.counting import counted
+from logmq.protocols.http.calls.throttling import wait_for_quota
+from logmq.protocols.http.registry.requests import subject_of
+from logmq.wire.acl import Operation, ResourceType
+
+
+def checked(route: ApiRoute) -> Endpoint:
+    """The call's endpoint, behind these checks.
+
+    A user above its quota is delayed, not refused: a consumer that reads as fast as it may is above it half of the
+    time, and fails if it cannot get a schema. Bodies count as produced, and responses as fetched.
+    """
+    has_body = route.call.method in {"POST", "PUT"}
+
+    async def checking(request: Request) -> Response:
+        _check_rights(request, route)
+        rates = session_of(request).rates
+        if has_body:
+            check_encoding(request)
+        if (bucket := rates.produce if has_body else rates.fetch) is not None:
+            await wait_for_quota("produce" if has_body else "fetch", bucket)
+        response = await route.endpoint(request)
+        if rates.fetch is not None:
+            rates.fetch.spend(len(response.body))
+        return response
+
+    return counted(route, checking)
+
+
+def _check_rights(request: Request, route: ApiRoute) -> None:
+    """Raises: NotAuthorized."""
+    access = access_of(request)
+    for operation, resource_type in route.rights.required if access.limited else ():
+        if (subject := subject_of(request)) != GLOBAL:
+            access.require(operation, resource_type, subject)
+        else:  # the name of the default context stands for the whole registry, too
+            access.require(Operation.ALTER_CONFIGS, ResourceType.CLUSTER)

@@ -12,6 +12,7 @@ loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md 
     sending/           batches, buffers and transactions
     reading/           fetching, with and without a consumer group
     jobs/              the public classes for work queues, workers and their locks
+    work/              `Topic.work`: runs a handler on threads or in tasks
     admin/             topics, groups, queues and key lookup, over HTTP
     kafka/             connections and requests in Kafka's protocol
     tasks.py           background tasks

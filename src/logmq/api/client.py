@@ -16,7 +16,17 @@ from logmq.api.reading.feed import ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record
 from logmq.api.sending import buffer
-from logmq.api.session.handles import FeedReader, Headers, JobOptions, Key, TopicHandle, TransactionBlock, one_call
+from logmq.api.session.handles import (
+    GRACE_PERIOD_S,
+    FeedReader,
+    Headers,
+    JobOptions,
+    Key,
+    StopEvent,
+    TopicHandle,
+    TransactionBlock,
+    one_call,
+)
 from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.session.timeouts import session_factory
 from logmq.arguments import check_count, check_several
@@ -26,7 +36,7 @@ from logmq.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import ScheduleInfo
-    from logmq.api.jobs.blocking import Jobs
+    from logmq.api.jobs.blocking import Job, Jobs
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -237,6 +247,61 @@ class Topic(TopicHandle[T]):
         The iteration raises `TimedOut` if the broker is unreachable for longer than the client's `timeout`.
         """
         return self._open(self._plan_subscription(group, start, timeout, partition, auto_commit), group, auto_commit)
+
+    def work(
+        self,
+        handler: Callable[[Job[T]], object],
+        group: str,
+        *,
+        concurrency: int = 1,
+        time_limit: Duration | None = None,
+        grace_period: Duration | None = GRACE_PERIOD_S,
+        stop: StopEvent | None = None,
+        timeout: Duration | None = None,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+    ) -> None:
+        """Call `handler` on threads for each job that `group` takes from this topic, until the worker is stopped.
+
+            emails.work(deliver, group="mailers", concurrency=50, time_limit=60)
+
+        A job is done when `handler` returns, unless it has acknowledged the job itself. If it raises an exception, the
+        job is retried and the traceback is logged.
+
+        - `concurrency` is the number of jobs that run at once. The worker holds no more than that.
+        - `time_limit` retries a job that has run for this many seconds. Python cannot stop its thread, which runs on
+          beside a new one; its outcome is ignored.
+        - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
+          without using up an attempt. `None` waits for them.
+        - `stop` is an event of `threading` or `asyncio` that stops the worker.
+        - `timeout` stops it once no job has been running or ready for this many seconds. By default it never stops.
+        - `lock_time` and `name` are the same as for `jobs`.
+        - `raise_errors` makes the first failed job stop the worker, and raises its exception.
+
+        On the main thread, SIGTERM and Ctrl-C stop the worker too, unless the program has its own handlers for them. A
+        second signal ends the grace period. The call then returns normally.
+
+        Raises `TypeError` if `handler` is a coroutine function or takes no job, and the errors of `jobs` once the
+        running jobs have finished. If `handler` raises `SystemExit`, its job is retried, the worker stops, and that is
+        raised too.
+        """
+        from logmq.api.work.options import work_options  # noqa: PLC0415 - most programs only send and read
+        from logmq.api.work.threads import ThreadExecutor  # noqa: PLC0415
+
+        options = work_options(
+            [self],
+            group,
+            concurrency=concurrency,
+            time_limit=time_limit,
+            grace_period=grace_period,
+            stop=stop,
+            timeout=timeout,
+            lock_time=lock_time,
+            name=name,
+            raise_errors=raise_errors,
+        )
+        ThreadExecutor(handler, options, self._runner).run()
 
     def jobs(
         self,

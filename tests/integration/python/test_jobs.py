@@ -74,7 +74,9 @@ def test_an_exception_retries_the_job_and_the_loop_goes_on(log: Any, name: str, 
                 raise ValueError("no such address")
     assert sorted(seen) == [(b"bad", 1), (b"bad", 2), (b"good", 1)]
     (dead,) = queue.list_jobs("dead")
-    assert (dead.message.value, dead.attempts, dead.error) == (b"bad", 2, "ValueError: no such address")
+    assert (dead.message.value, dead.attempts) == (b"bad", 2)
+    assert dead.error.startswith("ValueError: no such address\nTraceback (most recent call last):\n")
+    assert 'raise ValueError("no such address")' in dead.error
     assert [one.exc_info[0] for one in caplog.records if one.name == "logmq.jobs"] == [ValueError, ValueError]
 
 
@@ -83,7 +85,7 @@ def test_raise_errors_lets_the_exception_through_after_the_retry(log: Any, name:
     with pytest.raises(ValueError, match="file"), next(topic.jobs(name, raise_errors=True)):
         raise ValueError("no file \udcff")  # as in a file name that is not UTF-8
     assert counts(queue) == (0, 1, 0, 0)
-    assert [job.error for job in queue.list_jobs("delayed")] == [r"ValueError: no file \udcff"]
+    assert [job.error.splitlines()[0] for job in queue.list_jobs("delayed")] == [r"ValueError: no file \udcff"]
 
 
 @pytest.mark.parametrize(("interruption", "attempt"), [(KeyboardInterrupt, 1), (SystemExit, 2)])

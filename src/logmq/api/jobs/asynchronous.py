@@ -24,7 +24,9 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 
-class _Handle(WorkerHandle):
+class TaskHandle(WorkerHandle):
+    """A new worker, for use by the program's tasks."""
+
     def __init__(self, plan: WorkPlan, session: Callable[[], ClientSession], *, raise_errors: bool) -> None:
         self._client = session  # which keeps the client open
         self._loop = asyncio.get_running_loop()
@@ -65,7 +67,7 @@ def _call_soon(loop: asyncio.AbstractEventLoop, work: Callable[[], object]) -> N
 class AsyncJob(HeldJob[T_co], eq=False):
     """A message that this worker holds until it says what became of it.
 
-    Get jobs from `AsyncTopic.jobs` or `AsyncWorker.take`.
+    Get jobs from `AsyncTopic.work`, `AsyncTopic.jobs` or `AsyncWorker.take`.
 
     A job has the attributes of a `Record`, and `id`, `attempt` and `max_attempts`. Its lock renews itself.
 
@@ -131,7 +133,7 @@ class AsyncJobs(Generic[T]):
     def __init__(self, options: JobOptions, codec: ValueCodec, session: Callable[[], ClientSession]) -> None:
         plan, self._wait_s = loop_plan(options, codec.topic)
         self._codec = codec
-        self._handle = _Handle(plan, session, raise_errors=options.raise_errors)
+        self._handle = TaskHandle(plan, session, raise_errors=options.raise_errors)
 
     def __aiter__(self) -> Self:
         return self
@@ -180,7 +182,7 @@ class AsyncWorker:
         raise_errors: bool,
     ) -> None:
         self._codecs = codecs_of(topics)
-        self._handle = _Handle(plan, session, raise_errors=raise_errors)
+        self._handle = TaskHandle(plan, session, raise_errors=raise_errors)
 
     async def take(
         self,

@@ -23,7 +23,9 @@ R = TypeVar("R")
 T_co = TypeVar("T_co", covariant=True)
 
 
-class _Handle(WorkerHandle):
+class ThreadHandle(WorkerHandle):
+    """A new worker, for use by the program's threads."""
+
     def __init__(self, plan: WorkPlan, runner: Callable[[], SessionThread], *, raise_errors: bool) -> None:
         self.runner = runner()
         self._client = runner  # which keeps the client open
@@ -46,7 +48,7 @@ class _Handle(WorkerHandle):
 class Job(HeldJob[T_co], eq=False):
     """A message that this worker holds until it says what became of it.
 
-    Get jobs from `Topic.jobs` or `Worker.take`.
+    Get jobs from `Topic.work`, `Topic.jobs` or `Worker.take`.
 
     A job has the attributes of a `Record`, and `id`, `attempt` and `max_attempts`. Its lock renews itself.
 
@@ -110,7 +112,7 @@ class Jobs(Generic[T]):
     def __init__(self, options: JobOptions, codec: ValueCodec, runner: Callable[[], SessionThread]) -> None:
         plan, self._wait_s = loop_plan(options, codec.topic)
         self._codec = codec
-        self._handle = _Handle(plan, runner, raise_errors=options.raise_errors)
+        self._handle = ThreadHandle(plan, runner, raise_errors=options.raise_errors)
 
     def __iter__(self) -> Self:
         return self
@@ -164,7 +166,7 @@ class Worker:
         raise_errors: bool,
     ) -> None:
         self._codecs = codecs_of(topics)
-        self._handle = _Handle(plan, runner, raise_errors=raise_errors)
+        self._handle = ThreadHandle(plan, runner, raise_errors=raise_errors)
 
     def take(
         self, count: int = 1, *, timeout: Duration | None = None, topics: Iterable[str | TopicHandle[Any]] | None = None

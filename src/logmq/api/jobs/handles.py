@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -11,6 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
+from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.worker import Hold, JobWorker, WorkPlan
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
@@ -18,7 +18,7 @@ from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.arguments import check_count, checked
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_REASON_SIZE_MAX, JOBS_TAKEN_MAX
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_TAKEN_MAX
 from logmq.log_relay import logger
 from logmq.records import frames
 from logmq.wire.jobs import Outcome, check_worker
@@ -99,7 +99,7 @@ class WorkerHandle(ABC):
                 _ = record.value
             except DecodeError as error:
                 _log.error("rejected %s: %s", hold, error)
-                self.submit(hold.decide(Outcome.REJECT, None, _reason(f"DecodeError: {error}")))
+                self.submit(hold.decide(Outcome.REJECT, None, reason_text(f"DecodeError: {error}")))
             return None
         fields: tuple[Any, ...] = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
         return kind(*fields)
@@ -150,9 +150,9 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
         """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        hold, text = self._hold, "" if reason == "" else _reason(reason)
+        hold, text = self._hold, "" if reason == "" else reason_text(reason)
         if hold.ack is not None and (hold.ack.outcome is not outcome or (hold.is_answered and hold.error is None)):
-            why = ", since its worker was closed" if hold.is_given_up else ""
+            why = hold.given_up_because and f", since {hold.given_up_because}"
             raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
         hold.is_awaited = checked(wait, bool, "wait")
         send = self._handle.acknowledge if wait else self._handle.submit
@@ -163,7 +163,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         """Decide the outcome of a `with` block that has none yet. Returns whether to wait for the confirmation."""
         hold = self._hold
         if isinstance(error, Exception) and not self._handle.raise_errors:
-            _log.error("%s failed in attempt %d of %d", hold, self.attempt, self.max_attempts, exc_info=error)
+            log_failure(hold, error)
         if hold.ack is not None:
             return False
         if error is None:
@@ -186,9 +186,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         return isinstance(error, Exception) and not self._handle.raise_errors
 
 
-def _reason(reason: object) -> str:
-    """The text for a reason or an exception. The broker marks the cut if it is too long. Raises: TypeError."""
-    if isinstance(reason, BaseException):
-        reason = "".join(traceback.format_exception_only(reason)).strip()
-    text: str = checked(reason, str, "reason")
-    return text and text[: JOB_REASON_SIZE_MAX + 1].encode(errors="backslashreplace").decode()
+def log_failure(hold: Hold, error: BaseException) -> None:
+    """Log the exception with which an attempt has failed."""
+    _log.error("%s failed in attempt %d of %d", hold, hold.attempt, hold.attempts_max, exc_info=error)

@@ -73,8 +73,8 @@ class Hold(Struct, eq=False):
     ack: Ack | None = None
     is_awaited: bool = False
     """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
-    is_given_up: bool = False
-    """Whether closing the worker has decided the outcome."""
+    given_up_because: str = ""
+    """Why the worker has decided the outcome instead of the program, if it has."""
     is_submitted: bool = False
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
@@ -92,6 +92,12 @@ class Hold(Struct, eq=False):
         if self.ack is None:
             self.ack = Ack(self.topic, self.partition, [self.record.offset], outcome, self.token, delay_ms, reason)
         return self
+
+    def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
+        """As `decide`, for a job that the program is still working on."""
+        if self.ack is None:
+            self.given_up_because = because
+        return self.decide(outcome, delay_ms, reason)
 
 
 class JobWorker:
@@ -114,6 +120,10 @@ class JobWorker:
         """The jobs whose locks have to be renewed. Any thread may copy the set."""
         self.stock: deque[Hold] = deque()
         """Held jobs that the program has not seen yet. Any thread may take them from the left."""
+        self.capacity: Callable[[], int] | None = None
+        """If set, it says how many jobs a request with outcomes takes into `stock`, instead of `plan.prefetch`."""
+        self.on_change: Callable[[], None] | None = None
+        """Called when the broker has answered, and when the worker stops."""
         self.is_stopped = False
         self._cluster = cluster
         self.links = links
@@ -142,6 +152,11 @@ class JobWorker:
     def is_idle(self) -> bool:
         """Whether it is running, and no outcome waits to be sent. For any thread."""
         return not (self._pending or self.is_stopped)
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether the broker has yet to answer an outcome."""
+        return bool(self._pending)
 
     @property
     def may_take(self) -> bool:
@@ -363,11 +378,10 @@ class JobWorker:
             self._keep_locks(self, self._lock_s)
 
     async def _send(self, batch: list[Hold]) -> list[LogMQError | None]:
-        """One attempt. If the worker prefetches and its stock is used up, the request also takes the next jobs."""
-        plan, acks = self.plan, [hold.ack for hold in batch if hold.ack is not None]
-        self._is_prefetching = bool(plan.prefetch and not (self.stock or self._polls or self.is_stopped))
-        self._is_prefetching &= self._acknowledging.error is None
-        take = self.take_request(plan.topics, plan.prefetch, 0) if self._is_prefetching else None
+        """One attempt. If the worker has room for more jobs, the request also takes the next ones."""
+        acks, count = [hold.ack for hold in batch if hold.ack is not None], self._prefetch_count()
+        self._is_prefetching = count > 0
+        take = self.take_request(self.plan.topics, count, 0) if self._is_prefetching else None
         try:
             response = await self._ask(acks, take, self._acknowledging.attempt_s, None)
         except BaseException as error:
@@ -380,6 +394,13 @@ class JobWorker:
         if self.is_stopped:
             self._return_stock()
         return list(map(error_of, batch, response.refusals))
+
+    def _prefetch_count(self) -> int:
+        if self.stock or self.is_stopped or self._acknowledging.error is not None:
+            return 0
+        if self.capacity is not None:
+            return self.capacity()
+        return 0 if self._polls else self.plan.prefetch
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -417,9 +438,9 @@ class JobWorker:
         """Stop, and give up all jobs. An attempt counts if the program got the job from `stock`, except at Ctrl-C."""
         self.stop_soon()
         outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
+        reason = f"worker {self.plan.name} was closed before it finished the job"
         for hold in list(self.held):
-            hold.is_given_up = hold.ack is None
-            self.submit(hold.decide(outcome, 0, f"worker {self.plan.name} was closed before it finished the job"))
+            self.submit(hold.give_up(outcome, 0, reason, "its worker was closed"))
 
     async def close(self, *, is_hurried: bool = False) -> None:
         """Call `close_soon`, and wait as `stop` does. Whatever has not been sent by then is dropped."""
@@ -449,8 +470,11 @@ class JobWorker:
 
     def _changed(self) -> None:
         self._changes.notify()
+        if self.on_change is not None:
+            self.on_change()
         if self.is_stopped and not (self.held or self._pending or self._polls) and not self._has_ended:
             self._has_ended = True
+            self.capacity = self.on_change = None  # they refer to the client, which must be free to close itself
             self._on_end(self)
             if self._lock_s != _NEVER:
                 self._keep_locks(self, 0)

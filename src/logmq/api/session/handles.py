@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from operator import call
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
@@ -29,6 +29,16 @@ R = TypeVar("R")
 
 Key: TypeAlias = str | bytes
 Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
+
+GRACE_PERIOD_S = 25
+"""The default of `work`. It leaves time to release jobs before Kubernetes kills the process, after 30 seconds."""
+
+
+class StopEvent(Protocol):
+    """An event of `threading`, `asyncio` or `multiprocessing`."""
+
+    def is_set(self) -> bool:
+        """Whether it has been set."""
 
 
 class JobOptions(NamedTuple):

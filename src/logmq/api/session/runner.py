@@ -76,9 +76,10 @@ class SessionThread:
         self._ended: _Signal | None = None
         refuse_eventlet()
         monkey = gevent_monkey()
-        self._new_signal: Callable[[], _Signal] = _ThreadSignal if monkey is None else _GreenletSignal
+        self.new_signal: Callable[[], _Signal] = _ThreadSignal if monkey is None else _GreenletSignal
+        """Makes a signal that the current thread or greenlet can wait for."""
         self._thread_id: Callable[[], int] = unpatched("get_ident")
-        started = self._new_signal()
+        started = self.new_signal()
         if monkey is None:
             threading.Thread(target=self._run, args=(new_session, started), name="logmq-client", daemon=True).start()
         else:
@@ -93,7 +94,7 @@ class SessionThread:
         if self._thread_id() == self._own_thread and os.getpid() == self._process:
             work.close()
             raise RuntimeError("cannot wait for a LogMQ client on its own I/O thread, where a finalizer may run")
-        done, tasks = self._new_signal(), list[asyncio.Task[T]]()
+        done, tasks = self.new_signal(), list[asyncio.Task[T]]()
 
         def begin() -> None:
             tasks.append(self._loop.create_task(work))
@@ -141,7 +142,7 @@ class SessionThread:
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._closing.set_result, flush)
         if self.can_wait:
-            ended = self._ended = self._new_signal()
+            ended = self._ended = self.new_signal()
             while not self._has_ended and not ended.wait(_POLL_S):
                 pass
             if self._failure is not None:

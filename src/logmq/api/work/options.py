@@ -1,0 +1,107 @@
+"""The arguments of `work`, and their checks."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable
+from functools import partial
+from math import inf
+from typing import Any, NamedTuple
+
+from logmq.api.arguments.values import Duration, ValueCodec, wait_seconds
+from logmq.api.jobs.handles import codecs_of, job_count, work_plan
+from logmq.api.jobs.worker import WorkPlan
+from logmq.api.session.handles import StopEvent, TopicHandle
+from logmq.arguments import check_seconds, checked
+
+
+class WorkOptions(NamedTuple):
+    """The checked arguments. A limit that was not set is infinite."""
+
+    plan: WorkPlan
+    codecs: dict[str, ValueCodec]
+    concurrency: int
+    time_limit_s: float
+    grace_period_s: float
+    stop: StopEvent | None
+    idle_s: float | None
+    raise_errors: bool
+
+
+def work_options(
+    topics: Iterable[TopicHandle[Any]],
+    group: str,
+    *,
+    concurrency: int,
+    time_limit: Duration | None,
+    grace_period: Duration | None,
+    stop: StopEvent | None = None,
+    timeout: Duration | None = None,
+    lock_time: Duration | None = None,
+    name: str | None = None,
+    raise_errors: bool = False,
+) -> WorkOptions:
+    """Check the arguments. Raises: TypeError, ValueError, RequestError."""
+    if stop is not None and not callable(getattr(stop, "is_set", None)):
+        raise TypeError(f"stop must be a threading.Event or an asyncio.Event, not {type(stop).__name__}")
+    time_limit_s = inf if time_limit is None else check_seconds(time_limit, "time_limit")
+    if not time_limit_s:
+        raise ValueError("time_limit must be more than 0 seconds, or None for no limit")
+    codecs = codecs_of(topics)
+    return WorkOptions(
+        work_plan(group, name, lock_time)._replace(topics=list(codecs)),
+        codecs,
+        job_count(concurrency, "concurrency", 1),
+        time_limit_s,
+        inf if grace_period is None else check_seconds(grace_period, "grace_period"),
+        stop,
+        wait_seconds(timeout),
+        checked(raise_errors, bool, "raise_errors"),
+    )
+
+
+class WrongHandler(TypeError):
+    """The handler is of the wrong kind. If that only shows when it is called, its job is released."""
+
+    def __init__(self, handler: object, *, is_async_wanted: bool) -> None:
+        name = getattr(handler, "__qualname__", None) or repr(handler)
+        super().__init__(
+            f"the handler {name} is not a coroutine function; define it with `async def`, or use Client instead of"
+            " AsyncClient"
+            if is_async_wanted
+            else f"the handler {name} is a coroutine function; use `await topic.work(...)` with an AsyncClient, or"
+            " define it without `async`"
+        )
+
+
+def check_handler(handler: Callable[..., object], *, is_async_wanted: bool) -> None:
+    """Refuse a handler that would fail for every job, or that would finish jobs without running. Raises: TypeError."""
+    if not callable(handler):
+        raise TypeError(f"handler must be a function that takes a job, not {type(handler).__name__}")
+    _check_parameters(handler)
+    function = _function_of(handler)
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError("the handler must not be a generator: calling it would not run its code")
+    is_async = inspect.iscoroutinefunction(function)
+    if is_async != is_async_wanted and (is_async or not _may_return_awaitable(function)):
+        raise WrongHandler(handler, is_async_wanted=is_async_wanted)
+
+
+def _check_parameters(handler: Callable[..., object]) -> None:
+    try:
+        inspect.signature(handler, follow_wrapped=False).bind(None)
+    except ValueError:  # some built-in functions have no signature
+        pass
+    except TypeError as error:
+        raise TypeError(f"the handler must take one argument, the job: {error}") from None
+
+
+def _function_of(handler: Callable[..., object]) -> Callable[..., object]:
+    while isinstance(handler, partial):
+        handler = handler.func
+    return handler if inspect.isroutine(handler) or inspect.iscoroutinefunction(handler) else type(handler).__call__
+
+
+def _may_return_awaitable(function: Callable[..., object]) -> bool:
+    """Whether it is a lambda or a decorator's wrapper, which often return the coroutine of another function."""
+    return getattr(function, "__name__", "") == "<lambda>" or hasattr(function, "__wrapped__")

@@ -1,0 +1,89 @@
+"""`AsyncTopic.work`: calls a coroutine function for each job, in tasks of the program's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import traceback
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
+from logmq.api.jobs.worker import Hold
+from logmq.api.session.session import ClientSession
+from logmq.api.work.dispatcher import Dispatcher
+from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.work.signals import listening_for_signals
+from logmq.wire.jobs import Outcome
+
+_CLEAN_UP_S = 1.0
+"""How long `work` waits at its end for the tasks that it has cancelled. One may ignore that, and never end."""
+
+
+class TaskExecutor:
+    """One call of `AsyncTopic.work`. Not thread-safe."""
+
+    def __init__(
+        self,
+        handler: Callable[[AsyncJob[Any]], Awaitable[object]],
+        options: WorkOptions,
+        session: Callable[[], ClientSession],
+    ) -> None:
+        check_handler(handler, is_async_wanted=True)
+        self._handler = handler
+        self._codecs = options.codecs
+        self._handle = TaskHandle(options.plan, session, raise_errors=options.raise_errors)
+        self._dispatcher = Dispatcher(self._handle, options, self)
+        self._caller = asyncio.current_task()
+        self._tasks: dict[Hold, asyncio.Task[None]] = {}
+
+    async def run(self) -> None:
+        """Work until the dispatcher ends."""
+        with listening_for_signals(self._dispatcher.interrupt):
+            try:
+                await self._dispatcher.run()
+            finally:
+                if self._tasks:
+                    await asyncio.wait(self._tasks.values(), timeout=_CLEAN_UP_S)
+        if self._dispatcher.error is not None:
+            raise self._dispatcher.error
+
+    def start(self, hold: Hold) -> None:
+        """Call the handler in a new task."""
+        task = self._tasks[hold] = asyncio.create_task(self._call(hold))
+        task.add_done_callback(partial(self._on_done, hold))
+
+    def stack(self, hold: Hold) -> list[str]:
+        """The frames of the coroutines that the job's task awaits."""
+        frames, awaited = [], getattr(self._tasks[hold].get_coro(), "cr_await", None)
+        while (frame := getattr(awaited, "cr_frame", None)) is not None:
+            frames.append((frame, frame.f_lineno))
+            awaited = getattr(awaited, "cr_await", None)
+        return traceback.StackSummary.extract(frames).format()
+
+    def cancel(self, hold: Hold) -> None:
+        """Cancel the job's task."""
+        self._tasks[hold].cancel()
+
+    async def _call(self, hold: Hold) -> None:
+        try:
+            if (job := self._handle.job(AsyncJob, hold, self._codecs[hold.topic])) is not None:
+                if not inspect.isawaitable(result := self._handler(job)):
+                    raise WrongHandler(self._handler, is_async_wanted=True)
+                await result
+        except GeneratorExit:  # the event loop has gone
+            raise
+        except BaseException as error:
+            is_ending = self._caller is not None and self._caller.cancelling()  # `asyncio.run` cancels all tasks
+            if is_ending and isinstance(error, asyncio.CancelledError):
+                hold.decide(Outcome.RETURN)
+            else:
+                self._dispatcher.decide(hold, error)
+        else:
+            self._dispatcher.decide(hold, None)
+
+    def _on_done(self, hold: Hold, _: object) -> None:
+        """A task that was cancelled before it had started has left its job undecided."""
+        del self._tasks[hold]
+        self._dispatcher.finish(hold.decide(Outcome.RETURN))

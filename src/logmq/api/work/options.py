@@ -63,15 +63,15 @@ def work_options(
 class WrongHandler(TypeError):
     """The handler is of the wrong kind. If that only shows when it is called, its job is released."""
 
-    def __init__(self, handler: object, *, is_async_wanted: bool) -> None:
-        name = getattr(handler, "__qualname__", None) or repr(handler)
-        super().__init__(
-            f"the handler {name} is not a coroutine function; define it with `async def`, or use Client instead of"
-            " AsyncClient"
-            if is_async_wanted
-            else f"the handler {name} is a coroutine function; use `await topic.work(...)` with an AsyncClient, or"
-            " define it without `async`"
-        )
+
+def wrong_handler(handler: object, *, is_async_wanted: bool) -> WrongHandler:
+    """The error for a handler that belongs to the other kind of client."""
+    name = getattr(handler, "__qualname__", None) or repr(handler)
+    if is_async_wanted:
+        advice = "define it with `async def`, or use Client instead of AsyncClient"
+        return WrongHandler(f"the handler {name} is not a coroutine function; {advice}")
+    advice = "use `await topic.work(...)` with an AsyncClient, or define it without `async`"
+    return WrongHandler(f"the handler {name} is a coroutine function; {advice}")
 
 
 def check_handler(handler: Callable[..., object], *, is_async_wanted: bool) -> None:
@@ -84,7 +84,7 @@ def check_handler(handler: Callable[..., object], *, is_async_wanted: bool) -> N
         raise TypeError("the handler must not be a generator: calling it would not run its code")
     is_async = inspect.iscoroutinefunction(function)
     if is_async != is_async_wanted and (is_async or not _may_return_awaitable(function)):
-        raise WrongHandler(handler, is_async_wanted=is_async_wanted)
+        raise wrong_handler(handler, is_async_wanted=is_async_wanted)
 
 
 def _check_parameters(handler: Callable[..., object]) -> None:

@@ -13,7 +13,7 @@ from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.worker import Hold
 from logmq.api.session.session import ClientSession
 from logmq.api.work.dispatcher import Dispatcher
-from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.work.options import WorkOptions, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.wire.jobs import Outcome
 
@@ -70,7 +70,7 @@ class TaskExecutor:
         try:
             if (job := self._handle.job(AsyncJob, hold, self._codecs[hold.topic])) is not None:
                 if not inspect.isawaitable(result := self._handler(job)):
-                    raise WrongHandler(self._handler, is_async_wanted=True)
+                    raise wrong_handler(self._handler, is_async_wanted=True)
                 await result
         except GeneratorExit:  # the event loop has gone
             raise

@@ -23,7 +23,7 @@ from logmq.api.jobs.worker import Hold
 from logmq.api.session.runner import SessionThread
 from logmq.api.tasks import Changes
 from logmq.api.work.dispatcher import Dispatcher
-from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.work.options import WorkOptions, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
 
@@ -155,7 +155,7 @@ class ThreadExecutor:
             job = self._handle.job(Job, hold, self._codecs[hold.topic])
             if job is not None and inspect.iscoroutine(result := self._handler(job)):
                 result.close()
-                raise WrongHandler(self._handler, is_async_wanted=False)
+                raise wrong_handler(self._handler, is_async_wanted=False)
         except BaseException as error:
             self._dispatcher.decide(hold, error)
         else:

@@ -6,7 +6,8 @@ A node has these keywords. Those that are not listed have their usual values.
     enum                  the values, by their keys; also for `const`
     minimum, maximum, ... a `Bound`; also for the exclusive ones
     prefixItems, items    as in draft 2020-12, and likewise dependentRequired and dependentSchemas
-    allOf                 also has the target of `$ref`, and one node with only `anyOf` for each `anyOf` and `oneOf`
+    anyOf                 also for `oneOf`; a node that has it has nothing else
+    allOf                 likewise alone; it joins a schema's own keywords, its alternatives and its `$ref`
     opaque                what can only be compared for equality, by its name
 """
 
@@ -70,7 +71,7 @@ def parts_of(nodes: Iterable[Node]) -> tuple[Node, ...]:
             if part not in found:
                 found[part] = None
                 pending.append(part)
-    return tuple(node for node in found if node.keywords.keys() - {"allOf"})
+    return tuple(node for node in found if node.keywords and "allOf" not in node.keywords)
 
 
 def node_of_value(value: Any) -> Node:
@@ -113,7 +114,9 @@ class _Builder:
         root = self._node(self._documents.root)
         while self._unfilled:
             node, schema = self._unfilled.pop()
-            node.keywords.update(self._keywords(node, schema, self._documents.context_of(schema)))
+            own = dict(self._keywords(node, schema, self._documents.context_of(schema)))
+            others = own.pop("allOf", None)
+            node.keywords.update(own if others is None else {"allOf": [Node(own), *others]})
         _refuse_endless_references(self._nodes.values())
         return root
 
@@ -209,7 +212,8 @@ def _constraints(schema: dict[str, Any]) -> Iterator[tuple[str, Any]]:
         kinds = frozenset([schema["type"]] if isinstance(schema["type"], str) else schema["type"])
         yield "type", kinds | {"integer"} if "number" in kinds else kinds
     if "const" in schema or "enum" in schema:
-        yield "enum", {key_of(each): each for each in ([schema["const"]] if "const" in schema else schema["enum"])}
+        values = schema["enum"] if "enum" in schema else [schema["const"]]
+        yield "enum", {key_of(each): each for each in values if key_of(each) == key_of(schema.get("const", each))}
     yield from ((keyword, Bound(schema[keyword])) for keyword in COUNTS if keyword in schema)
     yield from ((name, schema[name]) for name in ("pattern", "multipleOf", "uniqueItems", "required") if name in schema)
     for keyword in ("minimum", "maximum"):

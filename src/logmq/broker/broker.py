@@ -67,6 +67,7 @@ class BrokerCore(TopicLogs):
         super().__init__(store, Topics(meta, store, config, topics, cluster.routed), cluster)
         self.config = config
         self.cluster_id = cluster_id
+        self._meta = meta
         self._clock = clock
         self.started_ms = clock.now_ms()
         self.metrics = Metrics(store.metrics)
@@ -248,7 +249,7 @@ class BrokerCore(TopicLogs):
         from logmq.broker.registry.registry import Registry  # noqa: PLC0415
 
         place = (self.config.objects or "").partition("?")[0].rpartition("@")[2].rstrip("/")  # without any secret
-        return Registry(self, self._own_store, self._clock, place)
+        return Registry(self, self._own_store, self._meta, self._clock, place)
 
     # -- topics -------------------------------------------------------------------------------------------------------
 

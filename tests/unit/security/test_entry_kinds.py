@@ -2,6 +2,7 @@
 
 from logmq.broker import queue_registry
 from logmq.broker.groups import settings
+from logmq.broker.registry import coordinator
 from logmq.security import quotas, rule_store, security, tokens, users
 from logmq.storage.engine import ENTRY_KINDS
 
@@ -10,6 +11,7 @@ def test_migration_knows_every_kind_of_entry() -> None:
     """The table of kinds has those that are kept, and no others."""
     kept = {
         queue_registry.KIND,
+        coordinator.ENTRY_KIND,
         settings.KIND,
         users.KIND,
         tokens.KIND,

@@ -27,7 +27,9 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
     @property
     def size(self) -> int:
         """About the bytes that it takes."""
-        size = _size(self.text) + _size(self.metadata) + _size(self.rule_set)
+        size = _size(self.text)
+        if self.metadata or self.rule_set:
+            size += _size(self.metadata or "") + _size(self.rule_set or "")
         for reference in self.references:
             size += _size(reference.name) + _size(reference.subject) + 300
         return size
@@ -68,8 +70,8 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
         return self == stored or (not self.names_version and self.naming_version(version) == stored)
 
 
-def _size(text: str | None) -> int:
-    return 0 if text is None else len(text) if text.isascii() else len(text.encode())
+def _size(text: str) -> int:
+    return len(text) if text.isascii() else len(text.encode())
 
 
 def _naming(version: int) -> str:

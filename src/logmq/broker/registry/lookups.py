@@ -68,10 +68,10 @@ def check_subject(table: RegistryTable, subject: str, *, deleted: bool = False) 
 
 def used(table: RegistryTable, key: int | str) -> Used:
     """The schema with an id or a GUID. Raises: RegistryError."""
-    ids = table.ids_by_guid.get(key, []) if isinstance(key, str) else [key]
+    ids = table.ids_by_guid.get(key, ()) if isinstance(key, str) else (key,)
     if not ids or ids[0] not in table.schemas:
         raise schema_not_found(key)
-    return Used(table.schemas[ids[0]], [version for one in ids for version in table.versions_with(one)])
+    return Used(table.schemas[ids[0]], [version for one in ids for version in table.uses[one]])
 
 
 def matching(table: RegistryTable, versions: list[Version], content: Content) -> Version | None:
@@ -96,7 +96,7 @@ async def with_properties(table: RegistryTable, subject: str, wanted: Mapping[st
 def referring(table: RegistryTable, version: Version, *, deleted: bool) -> list[Version]:
     """The versions whose schemas refer to this one."""
     ids = table.referrers.get((version.subject, version.number), ())
-    return [one for schema_id in ids for one in table.versions_with(schema_id) if deleted or not one.is_deleted]
+    return [one for schema_id in ids for one in table.uses[schema_id] if deleted or not one.is_deleted]
 
 
 async def subject_names(table: RegistryTable, prefix: str, *, live: bool, deleted: bool) -> list[str]:

@@ -204,7 +204,7 @@ class Registrar:
         else:
             schema = Schema(await self._coordinator.take_id(), self._guid(content, content.guid), content, owner)
         version = Version(self._subject, number, schema.id, self._coordinator.clock.now_ms(), owner)
-        rows: list[Row] = [version] if schema.id in table.schemas else [self._coordinator.next_id, schema, version]
+        rows: list[Row] = [version] if schema.id in table.schemas else [schema, version]
         if basis.mode != IMPORT and (replaced := self._replaced(version, basis)):
             rows.append(Deleted(self._subject, replaced, is_permanent=True))
         await self._coordinator.store(rows, author)

@@ -21,7 +21,7 @@ from logmq.clock import Clock
 from logmq.errors import RequestError, RetriableError, UnknownTopic
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
-from logmq.storage.engine import LogStore
+from logmq.storage.engine import LogStore, Meta
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
 _TOO_OLD = "a broker of the cluster is too old for the schema registry; finish the upgrade first"
@@ -34,10 +34,11 @@ def _only_partition(_: object) -> int:
 class Registry:
     """The table is loaded by the first call, so that it never delays the broker's start. Not thread-safe."""
 
-    def __init__(self, logs: TopicLogs, store: LogStore, clock: Clock, place: str) -> None:
+    def __init__(self, logs: TopicLogs, store: LogStore, meta: Meta, clock: Clock, place: str) -> None:
         """`store` must be this broker's own. `place` is where a cluster keeps its objects."""
         self._logs = logs
         self._store = store
+        self._meta = meta
         self._clock = clock
         self._place = place
         self._checks = Checks()
@@ -48,8 +49,8 @@ class Registry:
     async def _load(self, partition: TopicPartition) -> Coordinator:
         table = RegistryTable(self._store, partition)
         await table.load()
-        coordinator = Coordinator(table, self._clock, self._place)
-        coordinator.skip_lost_ids()
+        coordinator = Coordinator(table, self._meta, self._clock, self._place)
+        await coordinator.skip_lost_ids()
         return coordinator
 
     async def _coordinator(self) -> Coordinator:
@@ -125,13 +126,13 @@ class Registry:
     @routed("registry.max_id")
     async def max_id(self, partition: int) -> int:
         """The id before the one that the next new schema gets."""
-        return (await self._coordinator()).next_id.id - 1
+        return (await self._coordinator()).next_id - 1
 
-    @routed("registry.skip_ids")
-    async def skip_ids(self, partition: int) -> int:
+    @routed("registry.skip_ids", key=_only_partition)
+    async def skip_ids(self, author: Author) -> int:
         """Continue above every id that may have been given out until now. Returns the next one."""
         coordinator = await self._coordinator()
-        return await coordinator.table.in_order(WRITING, coordinator.skip_ids)
+        return await coordinator.table.in_order(WRITING, lambda: coordinator.skip_ids(author))
 
     # -- subjects and versions ---------------------------------------------------------------------------------------
 
@@ -256,9 +257,9 @@ class _Unused(Registry):
     """Answers from an empty table, so that reading does not create the topic."""
 
     def __init__(self, real: Registry) -> None:
-        super().__init__(real._logs, real._store, real._clock, real._place)
+        super().__init__(real._logs, real._store, real._meta, real._clock, real._place)
         self.coordinators.router = None
         self._checks = real._checks
 
     async def _coordinator(self) -> Coordinator:
-        return Coordinator(RegistryTable(self._store, _PARTITION), self._clock, self._place)
+        return Coordinator(RegistryTable(self._store, _PARTITION), self._meta, self._clock, self._place)

@@ -5,13 +5,13 @@ Version     makes a schema a version of a subject
 Deleted     deletes versions of a subject, softly or permanently. A schema goes with its last version
 Retired     keeps the id of a schema that is gone from being used again
 Setting     sets or removes the config or the mode of a subject, or of the whole registry
-NextId      says where the count of ids continues
+NextId      says where the count of ids continues, if not right after the last schema that it gave an id to
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from typing import Literal, TypeVar
 
@@ -98,21 +98,17 @@ _ROWS = msgspec.json.Decoder(Row)
 
 def size_of(row: Row) -> int:
     """The bytes that a row is charged with while it is in the table."""
-    match row:
-        case Schema():
-            return REGISTRY_ROW_SIZE + row.content.size
-        case Version():
-            return REGISTRY_ROW_SIZE + len(row.subject)
-        case Retired():
-            return REGISTRY_ROW_SIZE
-        case Setting(value=str(value)):
-            return REGISTRY_ROW_SIZE + len(row.subject) + len(value)
-        case _:
-            return 0
+    if type(row) is Schema:
+        return REGISTRY_ROW_SIZE + row.content.size
+    if type(row) is Version:
+        return REGISTRY_ROW_SIZE + len(row.subject)
+    if type(row) is Setting and row.value is not None:
+        return REGISTRY_ROW_SIZE + len(row.subject) + len(row.value)
+    return REGISTRY_ROW_SIZE if type(row) is Retired else 0
 
 
 class RegistryTable(Table[Row]):
-    """All subjects and schemas."""
+    """All subjects and schemas. The rows and most indexes are of types that the garbage collector does not track."""
 
     def __init__(self, store: LogStore, partition: TopicPartition) -> None:
         super().__init__(store, partition)
@@ -121,17 +117,18 @@ class RegistryTable(Table[Row]):
         """The versions of each subject in ascending order, including the softly deleted ones."""
         self.retired: dict[int, Retired] = {}
         self.settings: dict[tuple[SettingKind, str], Setting] = {}
-        self.next_id = NextId(1, "")
-        self.uses: dict[int, dict[tuple[str, int], None]] = {}
-        """The subjects and version numbers of each schema."""
-        self.ids_by_content: dict[Content, list[int]] = {}
-        self.ids_by_guid: dict[str, list[int]] = {}
+        self.next_id, self.place = 1, ""
+        """As in `NextId`."""
+        self.uses: dict[int, dict[Version, None]] = {}
+        """The versions that each schema is, including the softly deleted ones."""
+        self.ids_by_content: dict[Content, tuple[int, ...]] = {}
+        self.ids_by_guid: dict[str, tuple[int, ...]] = {}
         """Only an import gives several ids to one content."""
         self.referrers: dict[tuple[str, int], dict[int, None]] = {}
         """The ids of the schemas that refer to each version."""
         self.version_count = 0
         self.size = 0
-        self.owner_sizes: Counter[str] = Counter()
+        self.owner_sizes: defaultdict[str, int] = defaultdict(int)
         self.has_lost_rows = False
         self._names: list[str] | None = None
 
@@ -152,10 +149,6 @@ class RegistryTable(Table[Row]):
         """What was set for exactly this subject."""
         found = self.settings.get((kind, subject))
         return None if found is None else found.value
-
-    def versions_with(self, schema_id: int) -> list[Version]:
-        """The versions that are this schema, including the softly deleted ones."""
-        return [self.subjects[subject][number] for subject, number in self.uses.get(schema_id, ())]
 
     # -- rows --------------------------------------------------------------------------------------------------------
 
@@ -183,38 +176,43 @@ class RegistryTable(Table[Row]):
 
     def apply(self, row: Row) -> None:
         """Change the state. A row may repeat an earlier one that was stored although its write reported an error."""
-        match row:
-            case Schema():
-                self._add_schema(row)
-            case Version() if row.schema_id in self.schemas:
-                self._add_version(row)
-            case Version():
-                self.apply(Retired(row.schema_id, None, row.owner))
-            case Deleted():
-                self._delete(row)
-            case Retired():
-                self._charge(self.retired.get(row.id), row)
-                self.retired[row.id] = row
-            case Setting():
-                self._charge(self.settings.pop((row.kind, row.subject), None), row)
-                if row.value is not None:
-                    self.settings[row.kind, row.subject] = row
-            case NextId():
-                self.next_id = NextId(max(row.id, self.next_id.id), row.place)
+        if isinstance(row, Schema):
+            self._add_schema(row)
+        elif isinstance(row, Version):
+            self._add_version(row)
+        elif isinstance(row, Deleted):
+            self._delete(row)
+        elif isinstance(row, Retired):
+            self._refund(self.retired.get(row.id))
+            self._charge(row)
+            self.retired[row.id] = row
+        elif isinstance(row, Setting):
+            self._refund(self.settings.pop((row.kind, row.subject), None))
+            if row.value is not None:
+                self._charge(row)
+                self.settings[row.kind, row.subject] = row
+        else:
+            self.next_id, self.place = max(row.id, self.next_id), row.place
 
     def _add_schema(self, schema: Schema) -> None:
-        if schema.id in self.schemas:
-            self._remove_schema(schema.id)
-        self._charge(self.retired.pop(schema.id, None), schema)
-        self.schemas[schema.id] = schema
-        self.ids_by_content.setdefault(schema.content, []).append(schema.id)
-        self.ids_by_guid.setdefault(schema.guid, []).append(schema.id)
-        for reference in schema.content.references:
-            self.referrers.setdefault((reference.subject, reference.version), {})[schema.id] = None
+        schema_id, content = schema.id, schema.content
+        if schema_id in self.schemas:
+            self._remove_schema(schema_id)
+        elif schema_id in self.retired:
+            self._refund(self.retired.pop(schema_id))
+        if schema_id == self.next_id:
+            self.next_id += 1
+        self._charge(schema)
+        self.schemas[schema_id] = schema
+        own = (schema_id,)
+        self.ids_by_content[content] = self.ids_by_content.get(content, ()) + own
+        self.ids_by_guid[schema.guid] = self.ids_by_guid.get(schema.guid, ()) + own
+        for reference in content.references:
+            self.referrers.setdefault((reference.subject, reference.version), {})[schema_id] = None
 
     def _remove_schema(self, schema_id: int) -> Schema:
         schema = self.schemas.pop(schema_id)
-        self._charge(schema, None)
+        self._refund(schema)
         _unlist(self.ids_by_content, schema.content, schema_id)
         _unlist(self.ids_by_guid, schema.guid, schema_id)
         for referenced in {(reference.subject, reference.version) for reference in schema.content.references}:
@@ -226,52 +224,57 @@ class RegistryTable(Table[Row]):
         self.apply(Retired(schema_id, schema.content.digest, schema.owner))
 
     def _add_version(self, version: Version) -> None:
+        if version.schema_id not in self.schemas:
+            self.apply(Retired(version.schema_id, None, version.owner))
+            return
         versions = self.subjects.get(version.subject)
         if versions is None:
             versions = self.subjects[version.subject] = {}
             if self._names is not None:
                 insort(self._names, version.subject)
         before, last = versions.get(version.number), next(reversed(versions), 0)
+        if before == version:
+            return
         versions[version.number] = version
-        self.uses.setdefault(version.schema_id, {})[version.subject, version.number] = None
-        self._charge(before, version)
-        if before is None:
-            self.version_count += 1
-            if version.number < last:
-                self.subjects[version.subject] = dict(sorted(versions.items()))
-        elif before.schema_id != version.schema_id:
+        self.uses.setdefault(version.schema_id, {})[version] = None
+        self._charge(version)
+        self.version_count += 1
+        if before is not None:
             self._release(before)
+        elif version.number < last:
+            self.subjects[version.subject] = dict(sorted(versions.items()))
 
     def _delete(self, row: Deleted) -> None:
         versions = self.subjects.get(row.subject, {})
         for version in [versions[number] for number in row.numbers if number in versions]:
             if row.is_permanent:
-                del versions[version.number]
-                self.version_count -= 1
-                self._charge(version, None)
-                self._release(version)
+                self._release(versions.pop(version.number))
             else:
-                versions[version.number] = msgspec.structs.replace(version, is_deleted=True)
+                self._add_version(msgspec.structs.replace(version, is_deleted=True))
         if not versions and self.subjects.pop(row.subject, None) is not None and self._names is not None:
             del self._names[bisect_left(self._names, row.subject)]
 
     def _release(self, version: Version) -> None:
-        _discard(self.uses, version.schema_id, (version.subject, version.number))
+        self.version_count -= 1
+        self._refund(version)
+        _discard(self.uses, version.schema_id, version)
         if version.schema_id not in self.uses:
             self._retire(version.schema_id)
 
-    def _charge(self, removed: _Owned | None, added: _Owned | None) -> None:
-        for row, sign in ((removed, -1), (added, 1)):
-            if row is not None:
-                size = sign * size_of(row)
-                self.size += size
-                self.owner_sizes[row.owner] += size
+    def _charge(self, row: _Owned, sign: int = 1) -> None:
+        size = sign * size_of(row)
+        self.size += size
+        self.owner_sizes[row.owner] += size
+
+    def _refund(self, row: _Owned | None) -> None:
+        if row is not None:
+            self._charge(row, -1)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> Iterator[Row]:
         """All rows that count."""
-        yield self.next_id
+        yield NextId(self.next_id, self.place)
         yield from self.retired.values()
         yield from self.settings.values()
         yield from self.schemas.values()
@@ -283,8 +286,8 @@ class RegistryTable(Table[Row]):
         return self.end if self.has_lost_rows else self.size
 
 
-def _unlist(index: dict[K, list[int]], key: K, schema_id: int) -> None:
-    index[key].remove(schema_id)
+def _unlist(index: dict[K, tuple[int, ...]], key: K, schema_id: int) -> None:
+    index[key] = tuple([one for one in index[key] if one != schema_id])
     if not index[key]:
         del index[key]
 

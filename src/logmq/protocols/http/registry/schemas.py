@@ -13,6 +13,7 @@ from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.registry.answers import answer, answer_text, schema_answer
 from logmq.protocols.http.registry.requests import (
+    author_of,
     flag,
     guid_in,
     is_serialized,
@@ -108,7 +109,7 @@ async def list_schemas(request: Request) -> Response:
 
 async def skip_ids(request: Request) -> Response:
     """Make new schemas continue above every id that may have been given out until now."""
-    return answer(SkippedIds(await (await writing(request)).skip_ids(0)))
+    return answer(SkippedIds(await (await writing(request)).skip_ids(author_of(request))))
 
 
 async def list_types(_: Request) -> Response:

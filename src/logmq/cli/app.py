@@ -30,6 +30,7 @@ COMMANDS = {
     "consume": "Print the messages of a topic.",
     "work": "Run a command for each job in a queue.",
     "schedule": "List, set and delete schedules, which send periodic messages.",
+    "schema": "List, show and import the schemas in the registry.",
     "top": "Show live throughput, the busiest topics and consumer lag.",
     "bench": "Benchmark a broker's throughput and latency.",
     "dump": "Show the contents of a data directory's files, without a broker.",

@@ -34,6 +34,15 @@ def new_password(user: str, file: str | None) -> str:
     return str(password)
 
 
+def existing_password(user: str, file: str | None) -> str:
+    """A user's password: the first line of `file` (`-`: standard input), or typed at a prompt. Raises: UsageError."""
+    if file is not None:
+        return _first_line(file)
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"user {user} needs a password: use --password-file")
+    return str(click.prompt(f"Password for {user}", hide_input=True, err=True))
+
+
 def with_login(address: Address, environ: Mapping[str, str] = os.environ) -> Address:
     """The address completed with a user and password from the environment or a prompt.
 

@@ -145,7 +145,7 @@ class Config(Struct, frozen=True):
     key_encoding: str = _setting("auto", kinds.ENCODING, "how keys are decoded for display; see docs/payloads.md")
     value_encoding: str = _setting("auto", kinds.ENCODING, "how values are decoded for display; see docs/payloads.md")
     schema_registry: str | None = _setting(
-        None, kinds.SITE, "URL of the schema registry for decoding records written by Confluent's serializers"
+        None, kinds.SITE, "URL of a schema registry to decode records with, instead of the built-in one"
     )
     schema_registry_ca: Path | None = _setting(
         None, kinds.FILE, "PEM file of CAs for verifying the schema registry; with none, the system's CAs"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
@@ -15,7 +16,7 @@ from logmq.broker.registry.settings import SubjectConfig
 from logmq.broker.registry.table import RegistryTable, Schema
 from logmq.errors import RegistryError, RetriableError, shown
 from logmq.limits import REGISTRY_CACHE_SIZE
-from logmq.schemas.limits import REFERENCES_MAX
+from logmq.schemas.limits import CALL_TIME_MAX_S, REFERENCES_MAX
 from logmq.turns import in_turns
 from logmq.wire.http.registry import ErrorCode, Reference
 
@@ -98,12 +99,15 @@ class Checks:
         if (group := config.compatibility_group) is not None:
             wanted = content.properties.get(group)
             earlier = [one async for one in in_turns(earlier, 10) if one.schema.content.properties.get(group) == wanted]
-        sources = [
-            (one.version.number, _source(table, one.schema.content))
-            async for one in in_turns(earlier if level.endswith("_TRANSITIVE") else earlier[-1:], 10)
-        ]
+        new = _source(table, content)
         with _refusing():
-            return await self._checker.check(_source(table, content), sources, level)
+            async with asyncio.timeout(CALL_TIME_MAX_S):
+                # One at a time: the references of a long history could fill the memory if all were resolved at once.
+                for one in reversed(earlier if level.endswith("_TRANSITIVE") else earlier[-1:]):
+                    old = (one.version.number, _source(table, one.schema.content))
+                    if problems := await self._checker.check(new, [old], level):
+                        return problems
+        return []
 
     async def serialized(self, table: RegistryTable, schema: Schema) -> Schema:
         """A Protobuf schema with a file descriptor in base64 as its text. Others stay as they are."""
@@ -124,6 +128,8 @@ class Checks:
 def _refusing() -> Iterator[None]:
     try:
         yield
+    except TimeoutError:
+        raise RetriableError(f"the schema could not be checked within {CALL_TIME_MAX_S:g} seconds") from None
     except schemas.CheckerUnavailable as error:
         raise RetriableError(str(error)) from None
     except schemas.SchemaTooLarge as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from typing import Any
 from uuid import UUID
 
@@ -63,11 +64,20 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
         """The same, tied to a version by its metadata."""
         return msgspec.structs.replace(self, metadata=merged(self.metadata, _naming(version)))
 
-    def matches(self, stored: Content, version: int) -> bool:
-        """Whether this is a stored version's content. It need not repeat the number in that version's metadata."""
-        if self.text != stored.text:
-            return False
-        return self == stored or (not self.names_version and self.naming_version(version) == stored)
+    def matcher(self) -> Callable[[Content, int], bool]:
+        """Tests whether this is the content of a version, given with its number.
+
+        It need not repeat the number in that version's metadata. The test parses nothing, as it runs for each version.
+        """
+        template = "" if self.names_version else self.naming_version(0).metadata or ""
+
+        def matches(stored: Content, version: int) -> bool:
+            if self.text != stored.text:
+                return False
+            named = template.replace(f'"{_VERSION_PROPERTY}":"0"', f'"{_VERSION_PROPERTY}":"{version}"')
+            return self == stored or msgspec.structs.replace(self, metadata=named) == stored
+
+        return matches
 
 
 def _size(text: str) -> int:

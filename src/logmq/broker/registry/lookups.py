@@ -76,10 +76,8 @@ def used(table: RegistryTable, key: int | str) -> Used:
 
 def matching(table: RegistryTable, versions: list[Version], content: Content) -> Version | None:
     """The newest of these versions that has this content."""
-    schemas = table.schemas
-    return next(
-        (one for one in reversed(versions) if content.matches(schemas[one.schema_id].content, one.number)), None
-    )
+    schemas, matches = table.schemas, content.matcher()
+    return next((one for one in reversed(versions) if matches(schemas[one.schema_id].content, one.number)), None)
 
 
 async def with_properties(table: RegistryTable, subject: str, wanted: Mapping[str, str], *, deleted: bool) -> Found:

@@ -93,8 +93,6 @@ class JobCommand:
         self._command = command
         self._limit_s = limit_s
         self._guard = Guard()
-        self._starting = asyncio.Lock()
-        """Held while a command starts, so that the guard learns of each one before the next starts."""
 
     def close(self) -> None:
         """End the guard, which first stops any command that is still running."""
@@ -102,21 +100,32 @@ class JobCommand:
 
     async def run(self, data: bytes, environment: dict[str, str], stop: asyncio.Future[None]) -> Result:
         """Run the command until it exits, its time is up, or `stop` is done. Raises: OSError: it cannot be started."""
-        async with self._starting:
+        with self._guard.watching() as announce:
             transport, process = await asyncio.get_running_loop().subprocess_exec(
-                _Process, *self._command, stdin=PIPE, stdout=None, stderr=PIPE, env=environment, start_new_session=True
+                _Process,
+                *self._command,
+                stdin=PIPE,
+                stdout=None,
+                stderr=PIPE,
+                env=environment,
+                start_new_session=True,
+                preexec_fn=announce,
             )
+            return await self._supervise(transport, process, data, stop)
+
+    async def _supervise(
+        self, transport: asyncio.SubprocessTransport, process: _Process, data: bytes, stop: asyncio.Future[None]
+    ) -> Result:
         stdin = transport.get_pipe_transport(0)
         assert isinstance(stdin, asyncio.WriteTransport)
         try:
-            with self._guard.watching(transport.get_pid()):
-                stdin.write(data)
-                stdin.close()
-                await asyncio.wait([process.exited, stop], timeout=self._limit_s, return_when=asyncio.FIRST_COMPLETED)
-                if was_stopped := not process.exited.done():
-                    for pause_s in stopping([transport.get_pid()]):
-                        await asyncio.sleep(pause_s)
-                    await process.exited
+            stdin.write(data)
+            stdin.close()
+            await asyncio.wait([process.exited, stop], timeout=self._limit_s, return_when=asyncio.FIRST_COMPLETED)
+            if was_stopped := not process.exited.done():
+                for pause_s in stopping([transport.get_pid()]):
+                    await asyncio.sleep(pause_s)
+                await process.exited
             await asyncio.wait([process.silent], timeout=_LAST_OUTPUT_S)
         finally:
             if stdin.get_write_buffer_size():

@@ -19,7 +19,7 @@ from tests.integration.python.logs import until
 from tests.integration.python.test_jobs import counts, filled
 from tests.unit.cli.logmq_command import logmq
 
-from logmq.cli.process_groups import stopping
+from logmq.cli.process_groups import Guard, stopping
 from logmq.testing import Broker
 
 
@@ -189,6 +189,16 @@ def test_commands_do_not_outlive_a_killed_worker(log: Broker, name: str) -> None
         until(Path("started").exists)
         os.killpg(process.pid, signal.SIGKILL)
         until(Path("cleaned-up").exists)
+
+
+def test_a_command_is_guarded_from_its_first_instruction() -> None:
+    """The worker does nothing between starting the command and ending, as if it were killed at that moment."""
+    guard = Guard()
+    with pytest.raises(SystemExit), guard.watching() as announce:
+        command = subprocess.Popen(["sleep", "60"], start_new_session=True, preexec_fn=announce)  # noqa: PLW1509
+        raise SystemExit
+    guard.close()
+    assert command.wait(30) == -signal.SIGTERM
 
 
 def test_a_command_is_stopped_when_its_lock_is_lost(log: Broker, name: str) -> None:

@@ -40,6 +40,14 @@ def check_count(value: Any, name: str, least: int = 0) -> int:
     return int(value)
 
 
+def check_number(value: Any, name: str) -> float:
+    """Return `value` if it is an int or a float. Raises: TypeError."""
+    number = native(value)
+    if isinstance(number, bool) or not isinstance(number, int | float):
+        raise TypeError(f"{name} must be a number, not {type(value).__name__}")
+    return number
+
+
 def seconds_of(duration: Any, name: str) -> float:
     """Return the seconds of a `Duration`. Raises: TypeError."""
     plain = native(duration)

@@ -65,6 +65,13 @@ QUEUE_COUNT_MAX = 10_000
 QUEUE_READ_AHEAD_COUNT = 100_000
 """Ready jobs that a queue keeps in memory, at 18 bytes each. The rest of a backlog stays in the topic until needed."""
 
+QUEUE_CATCH_UP_S = 3.0
+"""How long workers wait for a queue to find the priorities in a new backlog. Then they get the jobs that it knows."""
+
+QUEUE_HISTORY_INTERVAL_MS = 60_000
+QUEUE_HISTORY_COUNT = 24 * 60
+"""The intervals for which a queue keeps its numbers of done and failed attempts: 17 KB if it is always busy."""
+
 QUEUE_CACHE_SIZE = 8 * MIB
 """Bytes of messages that all queues together keep, so that workers who take one job each do not read a chunk each."""
 
@@ -101,6 +108,13 @@ JOBS_LISTED_MAX = 1_000
 JOBS_LISTED_SIZE_MAX = 4 * MIB
 """Jobs, and bytes of their messages, in one page of a list."""
 
+JOBS_SEARCHED_MAX = 2_000
+"""Jobs that one page of a search examines. Each takes a read of its message."""
+
+JOB_RATE_MIN = 0.00001
+JOB_RATE_MAX = 1_000_000
+"""The range of limits on the jobs that start per second. The lowest is less than one a day."""
+
 JOB_ATTEMPTS_MAX = 10_000
 """The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
 
@@ -113,6 +127,9 @@ JOB_LOCK_MAX_MS = 7 * 24 * 3_600_000
 
 JOB_DELAY_MAX_MS = 100 * 366 * 24 * 3_600_000
 """The longest delay, a century. More is certainly a mistake in the unit."""
+
+JOB_PRIORITY_MAX = 100
+"""Priorities are from -100 to 100, the range of Django's tasks. A queue has a list of ready jobs for each one."""
 
 JOB_DEDUP_ID_SIZE_MAX = 256
 """Bytes of a deduplication id, which is kept in memory during the group's window."""

@@ -278,6 +278,7 @@ class AsyncTopic(TopicHandle[T]):
         delay: Duration | None = None,
         due: datetime | None = None,
         dedup_id: Key | None = None,
+        priority: int | None = None,
     ) -> Receipt:
         """Store one message, and return its partition and offset once it is durable.
 
@@ -289,6 +290,7 @@ class AsyncTopic(TopicHandle[T]):
         - `delay` (seconds or a `timedelta`) or `due` (a `datetime`) says when queues may hand the message out as a job.
           `read` and `subscribe` see it at once.
         - `dedup_id` makes queues skip the message if a recent one had the same id.
+        - `priority` is from -100 to 100, and 0 by default. Queues hand out the ready jobs with the highest one first.
 
         Retries never store a message twice. Concurrent sends from several tasks are batched; to send many messages from
         one task, use `send_many` or `buffered`.
@@ -298,7 +300,7 @@ class AsyncTopic(TopicHandle[T]):
         the message may have been stored; after any other error it was not. If the call is cancelled before the message
         was sent, it is never sent.
         """
-        headers = with_job_headers(headers, delay, due, dedup_id)
+        headers = with_job_headers(headers, delay, due, dedup_id, priority)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
         return await self._session().send(self._codec.topic, message)
 
@@ -311,6 +313,7 @@ class AsyncTopic(TopicHandle[T]):
         partition: int | None = None,
         delay: Duration | None = None,
         due: datetime | None = None,
+        priority: int | None = None,
     ) -> int:
         """Store all values of `items` in batches, and return their number once all are durable.
 
@@ -321,7 +324,7 @@ class AsyncTopic(TopicHandle[T]):
         The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
         """
         check_several(items, "send_many")
-        headers = with_job_headers(headers, delay, due, None)
+        headers = with_job_headers(headers, delay, due, None, priority)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         pending = self._session().buffer(self._codec)
         with one_call(pending):
@@ -551,6 +554,7 @@ class AsyncBuffer(Generic[T]):
         delay: Duration | None = None,
         due: datetime | None = None,
         dedup_id: Key | None = None,
+        priority: int | None = None,
     ) -> None:
         """Add a message, which is sent within a few milliseconds. The arguments are the same as for `AsyncTopic.send`.
 
@@ -558,8 +562,8 @@ class AsyncBuffer(Generic[T]):
 
         Raises `TypeError` for an argument of the wrong type, and `SendError` if an earlier message has failed.
         """
-        if delay is not None or due is not None or dedup_id is not None:  # without a call, as this is a hot path
-            headers = with_job_headers(headers, delay, due, dedup_id)
+        if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
+            headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if self._pending.add(value, key, headers, timestamp, partition):
             await self._pending.drain()
 

@@ -11,7 +11,7 @@ from logmq.api.record import Record
 
 T_co = TypeVar("T_co", covariant=True)
 
-JobStateName: TypeAlias = Literal["ready", "delayed", "running", "dead"]
+JobStateName: TypeAlias = Literal["ready", "delayed", "running", "dead", "finished"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class QueueInfo:
     """A queue, with the number of its jobs in each state.
 
     `oldest_ready` is the time since which the oldest ready job has been waiting, and `next_due` the time at which the
-    next delayed job becomes ready. `problems` are for an operator to look into.
+    next delayed job becomes ready. `problems` are for an operator to look into. A `paused` queue hands out no jobs.
     """
 
     group: str
@@ -42,14 +42,15 @@ class QueueInfo:
     dead_letter_topic: str | None
     workers: list[WorkerInfo]
     problems: list[str]
+    paused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class JobInfo(Generic[T_co]):
-    """A job that is not finished. `attempts` includes a running one, and `error` says why the last one failed.
+    """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
     `time` is when the job became ready, is due, started or died, depending on its `state`. `worker` holds it if it is
-    running. `message` is `None` if it can no longer be read.
+    running. `message` is `None` if it can no longer be read. Of a `"finished"` job, only the message is known.
     """
 
     id: str
@@ -88,6 +89,8 @@ class QueueSettings:
     """Whether retention and compaction wait for unfinished jobs."""
     start: str
     """Where a new queue starts in its topic: `"earliest"`, `"latest"`, or a time ago such as `"by_duration:PT1H"`."""
+    rate_limit: float | None = None
+    """How many jobs of one topic may start per second, across all workers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +120,7 @@ class SettingChanges(TypedDict, total=False):
     lock_time: Duration | None
     key_order: bool | None
     max_in_progress: int | None
+    rate_limit: float | None
     dedup_window: Duration | None
     dead_letter_topic: str | None
     hold_retention: bool | None

@@ -37,6 +37,8 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether only readers of its topic have used it, so that its holds are limited. See `queues/holds.py`."""
     has_unique_name: bool = False
     """Whether another queue has the usual name of its dead-letter topic. See `queues/letter_topics.py`."""
+    is_paused: bool = False
+    """A copy of what the state has, so that a queue whose state is lost does not start its jobs."""
 
 
 class QueueRegistry:

@@ -1,4 +1,4 @@
-"""The parts of `logmq group` that are about queues: their counts, `jobs`, `retry`, `cancel` and `settings`."""
+"""The parts of `logmq group` that are about queues: their counts and jobs, their controls and their settings."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.details import local_time
@@ -16,13 +17,24 @@ from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs, needing_http
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
-from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobAnswer, JobsToCancel, JobsToRetry, QueueAnswer
+from logmq.wire.http.queues import (
+    CANCEL_JOBS,
+    DESCRIBE_JOB,
+    PAUSE_QUEUE,
+    RESUME_QUEUE,
+    RETRY_JOBS,
+    JobAnswer,
+    JobsToCancel,
+    JobsToRetry,
+    QueueAnswer,
+)
 from logmq.wire.http.records import RecordAnswer, bytes_of
 from logmq.wire.job_state import JobState
 
 STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40
 _ERROR_SIZE = 200
+_TRACEBACK = "\nTraceback (most recent call last):"
 
 group_argument = click.argument("name", metavar="GROUP", help="The group's name.")
 _ids_argument = click.argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jobs, such as 0-17.")
@@ -43,6 +55,8 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
         click.echo()
         print_table(["WORKER", "TOPIC", "RUNNING", "SINCE"], workers)
     notes = [f"dead letters are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
+    notes += [f"{one.topic} is paused" for one in queues if one.paused]
+    notes += [f"{one.topic} starts at most {one.rate_limit:g} jobs per second" for one in queues if one.rate_limit]
     notes += [f"problem in {one.topic}: {problem}" for one in queues for problem in one.problems]
     if notes:
         click.echo(visible_text("\n".join(["", *notes])))
@@ -87,18 +101,47 @@ def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Add
         click.echo(f"... there are more {' and '.join(cut)} jobs; raise --limit to see them", err=True)
 
 
+@click.command()
+@group_argument
+@topic_argument
+@click.argument("id", metavar="ID", help="The job's id, such as 0-17, or a receipt.")
+@server_option
+@format_option
+def job(name: str, topic: str, id: str, server: Address, output: OutputFormat) -> None:
+    """Show the state of one job, and its whole error.
+
+    A job is finished if it was done, cancelled, skipped as a duplicate or discarded.
+    """
+    request = DESCRIBE_JOB(group=name, topic=topic, job=id)
+    if output is OutputFormat.JSON:
+        print_json(call(server, request.with_answer(dict)))
+        return
+    found = call(server, request)
+    _print_jobs([replace(found, error=None)])
+    if found.error:
+        click.echo(visible_text(f"\n{found.error}"))
+
+
 def _print_jobs(found: Sequence[JobAnswer]) -> None:
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
         "STATE": [job.state for job in found],
         "ATTEMPTS": [job.attempts for job in found],
+        "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
         "WORKER": [job.worker or "-" for job in found],
         "VALUE": [_one_line(_value_of(job.record), _PREVIEW_SIZE) for job in found],
-        "ERROR": [_one_line(job.error or "-", _ERROR_SIZE) for job in found],
+        "ERROR": [_one_line((job.error or "-").partition(_TRACEBACK)[0], _ERROR_SIZE) for job in found],
     }
     shown = {header: cells for header, cells in columns.items() if set(cells) != {"-"}}
     print_table(list(shown), list(zip(*shown.values(), strict=True)))
+
+
+def _priority_of(record: RecordAnswer | None) -> str:
+    from logmq.records.job_headers import PRIORITY  # noqa: PLC0415 - it loads the settings
+
+    values = [] if record is None else [bytes_of(one.value) for one in record.headers if one.name == PRIORITY]
+    return _one_line(text_of(values[0]), _PREVIEW_SIZE) if values and values[0] else "-"
 
 
 def _value_of(record: RecordAnswer | None) -> str:
@@ -165,6 +208,32 @@ def _jobs(count: int) -> str:
     return f"{count:,} {'job' if count == 1 else 'jobs'}"
 
 
+# -- pausing -----------------------------------------------------------------------------------------------------------
+
+
+@click.command()
+@group_argument
+@topic_argument
+@server_option
+def pause(name: str, topic: str, server: Address) -> None:
+    """Stop handing out the jobs of a queue.
+
+    Running jobs go on, workers keep waiting, and new jobs are still accepted. The pause survives restarts.
+    """
+    call(server, PAUSE_QUEUE(group=name, topic=topic))
+    click.echo(f"paused the queue of group {name} for {topic}", err=True)
+
+
+@click.command()
+@group_argument
+@topic_argument
+@server_option
+def resume(name: str, topic: str, server: Address) -> None:
+    """Hand out the jobs of a paused queue again."""
+    call(server, RESUME_QUEUE(group=name, topic=topic))
+    click.echo(f"resumed the queue of group {name} for {topic}", err=True)
+
+
 # -- settings ----------------------------------------------------------------------------------------------------------
 
 
@@ -202,3 +271,6 @@ def settings(
         found = call(server, request).settings
         rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
         print_table(["SETTING", "VALUE", "SOURCE"], rows)
+
+
+COMMANDS = (jobs, job, retry, cancel, pause, resume, settings)

@@ -17,7 +17,14 @@ from logmq.config.kinds import SettingKind
 from logmq.config.quantities import DAY, HOUR, MINUTE, SECOND
 from logmq.config.settings import SETTINGS, Config
 from logmq.errors import InvalidTopicName
-from logmq.limits import JOB_ATTEMPTS_MAX, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_RUNNING_MAX
+from logmq.limits import (
+    JOB_ATTEMPTS_MAX,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOB_RATE_MAX,
+    JOB_RATE_MIN,
+    JOBS_RUNNING_MAX,
+)
 from logmq.model import INTERNAL_TOPICS, check_topic_name
 
 AUTOMATIC = "*"
@@ -85,6 +92,7 @@ class QueueSettings(Struct, frozen=True):
     backoff_max_ms: int
     is_ordered: bool
     running_max: int | None
+    rate_max: float | None
     dedup_window_ms: int
     holds_retention: bool
     dead_letter_topic_named_by: Sequence[str] | None = None
@@ -136,6 +144,8 @@ _ROWS = (
         "Run the jobs of each key one at a time, in order."),
     QueueSetting("queue.max.in.progress", "running_max", kinds.limit(kinds.number(1, JOBS_RUNNING_MAX)), None, None,
         "How many jobs of one topic may run at once, across all workers."),
+    QueueSetting("queue.rate.limit", "rate_max", kinds.limit(kinds.decimal(JOB_RATE_MIN, JOB_RATE_MAX)), None, None,
+        "How many jobs of one topic may start per second, across all workers. It can be a fraction, such as 0.5."),
     QueueSetting("share.partition.max.record.locks", "partition_locks_max", kinds.number(1, JOBS_RUNNING_MAX),
         100_000, 2_000,
         "How many jobs of one partition may run at once."),

@@ -16,6 +16,7 @@ from logmq.config.sync_mode import SyncMode
 from logmq.limits import GIB, KIB, LISTENER_COUNT_MAX
 
 T = TypeVar("T")
+N = TypeVar("N", int, float)
 
 _UNLIMITED = {"none", "unlimited", "-1"}
 INT64_MAX = (1 << 63) - 1
@@ -42,8 +43,8 @@ class SettingKind(Struct, Generic[T], frozen=True):
     switch: bool = False
 
 
-def _bounded(parse: Callable[[str], int], minimum: int, maximum: int) -> Callable[[str], int]:
-    def parse_bounded(text: str) -> int:
+def _bounded(parse: Callable[[str], N], minimum: N, maximum: N) -> Callable[[str], N]:
+    def parse_bounded(text: str) -> N:
         value = parse(text)
         if not minimum <= value <= maximum:
             raise ValueError(text)
@@ -55,6 +56,15 @@ def _bounded(parse: Callable[[str], int], minimum: int, maximum: int) -> Callabl
 def number(minimum: int, maximum: int) -> SettingKind[int]:
     """A whole number in `[minimum, maximum]`."""
     return SettingKind(f"a whole number from {minimum} to {maximum}", _bounded(parse_whole, minimum, maximum), str)
+
+
+def decimal(minimum: float, maximum: float) -> SettingKind[float]:
+    """A number in `[minimum, maximum]`, which may have a fraction."""
+
+    def show(value: float) -> str:
+        return f"{value:.12f}".rstrip("0").removesuffix(".")
+
+    return SettingKind(f"a number from {show(minimum)} to {show(maximum)}", _bounded(float, minimum, maximum), show)
 
 
 def duration(minimum_ms: int, meaning_of_zero: str = "") -> SettingKind[int]:
@@ -81,13 +91,13 @@ def size(minimum: int, maximum: int = INT64_MAX) -> SettingKind[int]:
     return SettingKind(allowed, _bounded(parse_size, minimum, maximum), show_size, "bytes")
 
 
-def limit(kind: SettingKind[int]) -> SettingKind[int | None]:
+def limit(kind: SettingKind[T]) -> SettingKind[T | None]:
     """A quantity of some kind, or None for no limit."""
 
-    def parse(text: str) -> int | None:
+    def parse(text: str) -> T | None:
         return None if text.lower() in _UNLIMITED else kind.parse(text)
 
-    def show(value: int | None) -> str:
+    def show(value: T | None) -> str:
         return "none" if value is None else kind.show(value)
 
     return SettingKind(f"{kind.allowed}, or none (-1) for no limit", parse, show, kind.unit)

@@ -3,6 +3,7 @@
 | to                                           | on the group  | on the topic                     |
 |----------------------------------------------|---------------|----------------------------------|
 | take, acknowledge, retry, cancel, open, seek | read          | read                             |
+| pause, resume                                | read          | read                             |
 | see counts                                   | describe      | describe                         |
 | list jobs, which shows their messages        | describe      | read                             |
 | change settings                              | alter_configs |                                  |

@@ -4,28 +4,32 @@ logmq-job-due        when the job may start: milliseconds since the epoch, or RF
 logmq-job-delay      the same as a duration with a unit (`90s`, `10m`). The broker replaces it with `logmq-job-due`,
                      so the producer's clock does not matter
 logmq-job-dedup-id   a queue skips the record if it has seen this id within its deduplication window
+logmq-job-priority   a whole number from -100 to 100. Ready jobs with a higher one start first; the default is 0
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from datetime import datetime
 from typing import TypeAlias
 
 from logmq.config.quantities import parse_duration
 from logmq.errors import InvalidJobHeader
-from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
+from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX
 
 Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 
 DUE = "logmq-job-due"
 DELAY = "logmq-job-delay"
 DEDUP_ID = "logmq-job-dedup-id"
-NAMES = frozenset({DUE, DELAY, DEDUP_ID})
+PRIORITY = "logmq-job-priority"
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
-_PREFIX = b"logmq-job-d"
+_PREFIX = b"logmq-job-"
+_PRIORITY_NAME = PRIORITY.encode()
+_PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
 _DUE_MIN_MS = 10**11
 """March 1973. A smaller number is almost certainly in seconds."""
 _DUE_MAX_MS = 253_402_300_799_999
@@ -37,9 +41,14 @@ def may_have_job_headers(body: bytes) -> bool:
     return body.rfind(_PREFIX) >= 0  # twice as fast as searching forwards
 
 
-def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None]:
-    """The due time and the deduplication id of a record. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
-    due_ms = dedup_id = None
+def may_have_priorities(body: bytes) -> bool:
+    """A quick test of uncompressed records: False if none of them has a priority."""
+    return body.rfind(_PRIORITY_NAME) >= 0
+
+
+def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None, int]:
+    """A record's due time, deduplication id and priority. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
+    due_ms = dedup_id = priority = None
     is_dead_letter = False
     for name, value in headers:
         if name == _DEAD_LETTER:
@@ -48,11 +57,15 @@ def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) 
             if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
                 raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
             dedup_id = value
-        elif name in NAMES:
+        elif name == PRIORITY:
+            if priority is not None:
+                raise InvalidJobHeader(name, value, "the message already has a priority")
+            priority = _parse_priority(value or b"")
+        elif name in {DUE, DELAY}:
             if due_ms is not None:
                 raise InvalidJobHeader(name, value, "the message already has a due time or a delay")
             due_ms = _parse_due(value or b"") if name == DUE else sent_ms + _parse_delay(value or b"")
-    return due_ms, None if is_dead_letter else dedup_id
+    return due_ms, None if is_dead_letter else dedup_id, priority or 0
 
 
 def with_due_time(headers: Headers, now_ms: int) -> Headers:
@@ -60,10 +73,16 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
 
     Returns the same object if there is no delay.
     """
-    due_ms, _ = read_job_headers(headers, now_ms)
+    due_ms, _, _ = read_job_headers(headers, now_ms)
     if due_ms is None or all(name != DELAY for name, _ in headers):
         return headers
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
+
+
+def _parse_priority(value: bytes) -> int:
+    if _PRIORITY_VALUE.fullmatch(value) and abs(priority := int(value)) <= JOB_PRIORITY_MAX:
+        return priority
+    raise InvalidJobHeader(PRIORITY, value, f"expected a whole number from {-JOB_PRIORITY_MAX} to {JOB_PRIORITY_MAX}")
 
 
 def _parse_due(value: bytes) -> int:

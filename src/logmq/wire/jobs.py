@@ -227,7 +227,8 @@ class JobReport(Struct, frozen=True, array_like=True):
     """One job, as it is listed."""
 
     id: JobId
-    state: JobState
+    state: JobState | None
+    """None if it is finished."""
     attempts: int
     """How many attempts have started, including a running one."""
     time_ms: int | None
@@ -303,3 +304,15 @@ class QueueReport(Struct, frozen=True, array_like=True):
     """What an operator should know: lost state or messages, or dead letters that cannot be stored."""
     version: int = 0
     """See `QueueState.version`."""
+    paused: bool = False
+    rate_limit: float | None = None
+    priorities: dict[int, int] = {}
+    """For each priority other than 0, how many jobs could start now."""
+
+
+class QueueHistory(Struct, frozen=True, array_like=True):
+    """The attempts that were done and that failed, in consecutive intervals of `QUEUE_HISTORY_INTERVAL_MS`."""
+
+    start_ms: int
+    done: list[int]
+    failed: list[int]

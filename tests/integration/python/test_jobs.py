@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from tests.integration.line_client import LineClient
 from tests.integration.python.logs import KINDS, opened, until
 
 import logmq
@@ -96,6 +97,48 @@ def test_an_interruption_gives_the_job_back_at_once(log: Any, name: str, interru
     with next(topic.jobs(name, timeout=20)) as job:
         pass
     assert job.attempt == attempt
+
+
+def test_urgent_jobs_start_first_however_they_were_sent(broker: Any, log: Any, name: str) -> None:
+    topic = log.topic(name)
+    topic.send_many([b"low"], priority=-1)
+    topic.send(b"usual")
+    with topic.buffered() as buffer:
+        buffer.send(b"1", priority=1)
+    with log.transaction() as transaction:
+        transaction.send(topic, b"2", priority=2)
+    topic.send(b"3", priority=3)
+    with LineClient(broker.port) as client:
+        assert client.ask(b"SEND %b priority=4 -- 4" % name.encode()).startswith(b"OK ")
+        assert b"from -100 to 100" in client.ask(b"SEND %b priority=101 -- x" % name.encode())
+    values = []
+    for job in topic.jobs(name, timeout=0, prefetch=9):
+        with job:
+            values.append(job.value)
+    assert values == [b"4", b"3", b"2", b"1", b"usual", b"low"]
+
+
+@pytest.mark.parametrize(("priority", "error"), [(101, ValueError), (1.0, TypeError), (True, TypeError)])
+def test_a_wrong_priority_raises(log: Any, name: str, priority: Any, error: Any) -> None:
+    with pytest.raises(error, match="priority must be"):
+        log.topic(name).send(b"a", priority=priority)
+
+
+def test_a_queue_can_be_paused_limited_and_asked_about_a_job(log: Any, name: str) -> None:
+    topic, queue = log.topic(name, type=Email), log.queue(name, log.topic(name, type=Email))
+    queue.pause()
+    queue.configure(rate_limit=0.001)
+    first, second = topic.send(Email("a")), topic.send(Email("b"))
+    assert (list(topic.jobs(name, timeout=0)), queue.info().paused, queue.settings().rate_limit) == ([], True, 0.001)
+    queue.resume()
+    for job in topic.jobs(name, timeout=0):
+        job.done()
+    assert (queue.job(first).state, queue.job(second.id).state) == ("finished", "ready")
+    assert queue.job(first).message.value == Email("a")
+    with pytest.raises(logmq.UnknownJob):
+        queue.job("0-2")
+    with pytest.raises(TypeError, match="rate_limit must be a number"):
+        queue.configure(rate_limit="10")
 
 
 def test_jobs_can_be_acknowledged_explicitly(log: Any, name: str) -> None:

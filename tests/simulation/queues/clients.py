@@ -17,7 +17,7 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
 from logmq.model import Format, TopicPartition
-from logmq.records.job_headers import DEDUP_ID, DUE
+from logmq.records.job_headers import DEDUP_ID, DUE, PRIORITY
 from logmq.storage.calls import all_stored
 from logmq.wire.jobs import Ack, JobReceipt, JobState, Outcome, TakeRequest
 
@@ -50,6 +50,7 @@ class Plan:
     kind: str
     is_ordered: bool
     running_max: int | None
+    """The jobs of a queue with such a limit also have priorities."""
 
     @classmethod
     def of(cls, random: Random) -> Plan:
@@ -135,6 +136,8 @@ class Clients:
             headers.append((DUE, b"%d" % self._due_ms[value]))
         if random.random() < 0.2:
             headers.append((DEDUP_ID, value))
+        if self.plan.running_max is not None and self._count % 3:
+            headers.append((PRIORITY, b"%d" % (self._count % 5 - 2)))
         return Content(value, b"%d/%d" % (index, random.randrange(6)), tuple(headers))
 
     async def _store(self, partition: TopicPartition, given: list[Content]) -> None:

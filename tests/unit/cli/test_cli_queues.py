@@ -287,6 +287,7 @@ def test_produce_sets_due_times_and_ids(log: Broker, name: str) -> None:
         ("produce t x --due 10m", "use --delay"),
         ("produce t x --due 2030-01-01 --delay 1s", "not both"),
         ("produce t --dedup-id x", "needs a MESSAGE"),
+        ("produce t x --priority 101", "-100"),
         ("group retry g t", "name either"),
         ("group cancel g t 0-1 --all dead", "name either"),
         ("group cancel g t --all ready", "--yes"),
@@ -299,6 +300,18 @@ def test_produce_sets_due_times_and_ids(log: Broker, name: str) -> None:
 def test_wrong_command_lines(line: str, words: str, capsys: Any) -> None:
     assert logmq(*line.split()) == 2
     assert words in capsys.readouterr().err
+
+
+def test_priorities_pauses_and_single_jobs(log: Broker, name: str, capsys: Any) -> None:
+    """A list shows the first line of a traceback, and a single job all of it."""
+    assert logmq("produce", name, "usual") == logmq("produce", name, "urgent", "--priority", "7") == 0
+    assert logmq("group", "pause", name, name) == 0
+    assert f"{name} is paused" in printed(capsys, "group", "describe", name)
+    assert printed(capsys, "group", "resume", name, name).startswith("resumed")
+    next(log.topic(name).jobs(name, prefetch=0)).reject("KeyError: 1\nTraceback (most recent call last):\n  File x")
+    listed = printed(capsys, "group", "jobs", name, name, "--state", "dead")
+    assert listed == "ID STATE ATTEMPTS PRIORITY TIME VALUE ERROR\n0-1 dead 1 7 T urgent KeyError: 1\n"
+    assert printed(capsys, "group", "job", name, name, "0-1").endswith("last):\n File x\n")
 
 
 def test_dump_shows_the_changes_to_queues(log: Broker, running: Any, name: str, capsys: Any) -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar
 
 from logmq.api.admin.topics import Admin, record_of
 from logmq.api.arguments.values import duration_ms, group_name
-from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, WorkerInfo
+from logmq.api.job_reports import JobInfo, QueueInfo, QueueSettings, WorkerInfo
 from logmq.api.record import Receipt, Record, time_of
-from logmq.arguments import check_count, checked
+from logmq.arguments import check_count, check_number, checked
 from logmq.client.errors import ServerError
 from logmq.client.listings import listed_jobs, listed_queues
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
@@ -23,7 +23,10 @@ from logmq.wire.http.queues import (
     CANCEL_JOBS,
     CREATE_QUEUE,
     DELETE_QUEUE,
+    DESCRIBE_JOB,
     DESCRIBE_QUEUE,
+    PAUSE_QUEUE,
+    RESUME_QUEUE,
     RETRY_JOBS,
     JobAnswer,
     JobsToCancel,
@@ -43,6 +46,7 @@ SETTINGS: Mapping[str, tuple[str, type]] = {
     "lock_time": ("share.record.lock.duration.ms", timedelta),
     "key_order": ("queue.key.order", bool),
     "max_in_progress": ("queue.max.in.progress", int),
+    "rate_limit": ("queue.rate.limit", float),
     "dedup_window": ("queue.deduplication.window.ms", timedelta),
     "dead_letter_topic": (DEAD_LETTER_TOPIC, str),
     "hold_retention": ("queue.retention.hold", bool),
@@ -89,6 +93,20 @@ class QueueAdmin:
         with self._unknown_as_queue():
             await self._admin.caller(f"delete {self._name}").call_once(request, describe, UnknownQueue, UnknownGroup)
 
+    async def pause(self) -> None:
+        """Pause the queue, after creating its topic if the broker allows that."""
+        await self._admin.find_or_create_topic(self._topic)
+        await self._call(f"pause {self._name}", PAUSE_QUEUE(**self._queue))
+
+    async def resume(self) -> None:
+        """Resume the queue."""
+        await self._call(f"resume {self._name}", RESUME_QUEUE(**self._queue))
+
+    async def job(self, job: JobReference) -> JobInfo[Any]:
+        """One job, with bytes as its value."""
+        id = self._id_of(job)
+        return self._job_info(await self._call(f"find job {id} in {self._name}", DESCRIBE_JOB(job=id, **self._queue)))
+
     async def list_jobs(self, state: str, limit: int | None) -> list[JobInfo[Any]]:
         """The jobs in a state, with bytes as their values."""
         _check_states([state], "list")
@@ -122,7 +140,8 @@ class QueueAdmin:
         """The group's settings."""
         found = await self._admin.call(f"read the settings of {self._group}", LIST_GROUP_SETTINGS(group=self._group))
         texts = {one.name: one.value for one in found.settings}
-        return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in SETTINGS.items()})
+        known = {field: row for field, row in SETTINGS.items() if row[0] in texts}  # an older broker has fewer
+        return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in known.items()})
 
     async def configure(self, changes: Mapping[str, Any]) -> None:
         """Change the group's settings."""
@@ -154,8 +173,7 @@ class QueueAdmin:
 
     def _job_info(self, job: JobAnswer) -> JobInfo[Any]:
         message = None if job.record is None else record_of(self._topic, job.record)
-        state = cast("JobStateName", str(job.state))
-        return JobInfo(job.id, state, job.attempts, _time(job.time_ms), job.error, job.worker, message)
+        return JobInfo(job.id, job.state, job.attempts, _time(job.time_ms), job.error, job.worker, message)
 
 
 def _check_states(states: Sequence[str], action: str) -> None:
@@ -181,6 +199,7 @@ def _queue_info(queue: QueueAnswer) -> QueueInfo:
         dead_letter_topic=queue.dead_letter_topic,
         workers=[WorkerInfo(one.name, one.running, _time(one.since_ms)) for one in queue.workers],
         problems=queue.problems,
+        paused=queue.paused,
     )
 
 
@@ -200,4 +219,6 @@ def _encoded(field: str, value: Any) -> tuple[str, Any]:
         return name, None
     if kind is timedelta:
         return name, f"{duration_ms(value, field, 0, JOB_DELAY_MAX_MS)}ms"
+    if kind is float:
+        return name, str(check_number(value, field))
     return name, checked(value, kind, field)

@@ -17,7 +17,7 @@ from logmq.arguments import Duration as Duration  # noqa: PLC0414 - the API's mo
 from logmq.arguments import check_count, check_seconds, checked, payload_bytes
 from logmq.client.errors import DecodeError
 from logmq.errors import InvalidGroupName
-from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS
+from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX
 from logmq.model import check_topic_name
 from logmq.records import job_headers
 
@@ -102,9 +102,9 @@ def bytes_of(value: object, name: str) -> bytes:
     return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else payload_bytes(value, name)
 
 
-def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object) -> Any:
+def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object, priority: object) -> Any:
     """The headers of a message together with those for its arguments as a job. Raises: TypeError, ValueError."""
-    if delay is None and due is None and dedup_id is None:
+    if delay is None and due is None and dedup_id is None and priority is None:
         return headers
     pairs = [] if headers is None else list(_header_pairs(headers))
     if delay is not None and due is not None:
@@ -117,6 +117,10 @@ def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object)
         if not 0 < len(raw_id := bytes_of(dedup_id, "dedup_id")) <= JOB_DEDUP_ID_SIZE_MAX:
             raise ValueError(f"dedup_id must have 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes, not {len(raw_id)}")
         pairs.append((job_headers.DEDUP_ID, raw_id))
+    if priority is not None and (number := checked(priority, int, "priority")):
+        if abs(number) > JOB_PRIORITY_MAX:
+            raise ValueError(f"priority must be from {-JOB_PRIORITY_MAX} to {JOB_PRIORITY_MAX}, not {number}")
+        pairs.append((job_headers.PRIORITY, f"{number:d}"))
     return pairs
 
 

@@ -257,6 +257,25 @@ class AsyncQueue(Generic[T]):
         """
         return [job._typed(self._codec) for job in await self._admin().list_jobs(state, limit)]
 
+    async def job(self, job: JobReference) -> JobInfo[T]:
+        """Return one job: its state, which can also be `"finished"`, its attempts and its last error.
+
+        `job` is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A job is finished if it was
+        done, cancelled, skipped as a duplicate or discarded. Raises `UnknownJob` if the topic never had such a message.
+        """
+        return (await self._admin().job(job))._typed(self._codec)
+
+    async def pause(self) -> None:
+        """Stop handing out jobs until `resume` is called, also across restarts. Running jobs go on, and workers wait.
+
+        This creates the queue and its topic, unless they exist.
+        """
+        await self._admin().pause()
+
+    async def resume(self) -> None:
+        """Hand out jobs again. This does nothing if the queue is not paused."""
+        await self._admin().resume()
+
     async def retry(self, *jobs: JobReference) -> int:
         """Make these dead or delayed jobs ready now, for this group only, and return their number.
 

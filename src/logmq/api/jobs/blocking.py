@@ -239,6 +239,25 @@ class Queue(Generic[T]):
         """
         return [job._typed(self._codec) for job in self._call(lambda admin: admin.list_jobs(state, limit))]
 
+    def job(self, job: JobReference) -> JobInfo[T]:
+        """Return one job: its state, which can also be `"finished"`, its attempts and its last error.
+
+        `job` is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A job is finished if it was
+        done, cancelled, skipped as a duplicate or discarded. Raises `UnknownJob` if the topic never had such a message.
+        """
+        return self._call(lambda admin: admin.job(job))._typed(self._codec)
+
+    def pause(self) -> None:
+        """Stop handing out jobs until `resume` is called, also across restarts. Running jobs go on, and workers wait.
+
+        This creates the queue and its topic, unless they exist.
+        """
+        self._call(lambda admin: admin.pause())
+
+    def resume(self) -> None:
+        """Hand out jobs again. This does nothing if the queue is not paused."""
+        self._call(lambda admin: admin.resume())
+
     def retry(self, *jobs: JobReference) -> int:
         """Make these dead or delayed jobs ready now, for this group only, and return their number.
 

@@ -188,6 +188,7 @@ class TransactionBlock:
         delay: Duration | None = None,
         due: datetime | None = None,
         dedup_id: Key | None = None,
+        priority: int | None = None,
     ) -> None:
         """Add a message to the transaction. Nothing is sent before the block ends.
 
@@ -196,7 +197,7 @@ class TransactionBlock:
         """
         if not isinstance(topic, TopicHandle):
             raise TypeError(f"topic must be a handle from log.topic(...), not {type(topic).__name__}")
-        headers = with_job_headers(headers, delay, due, dedup_id)
+        headers = with_job_headers(headers, delay, due, dedup_id, priority)
         self._open_draft().send(topic._codec, value, key, headers, timestamp, partition)
 
     def consumed(self, messages: Record[Any] | Iterable[Record[Any]]) -> None:

@@ -15,7 +15,9 @@ workers and tools send and receive.
     recovery.py      fits a loaded queue to a topic and a Meta that may be lost, older or newer
     served.py        a queue with its intake and its dead letters; from ready jobs to a response
     queue.py         one queue at work: locks, acknowledgements, back-off, timers
-    intake.py        reads new messages into a queue: due times and duplicates
+    rate.py          limits the jobs that start per second
+    intake.py        reads new messages into a queue: due times, priorities and duplicates
+    lookahead.py     searches the messages that it has not read for priorities
     backlog.py       counts the messages that it has not read
     held_back.py     the jobs behind an open transaction
     isolation.py     hides aborted messages that were read ahead uncommitted
@@ -30,8 +32,10 @@ workers and tools send and receive.
     holds.py         keeps retention and compaction from deleting unfinished jobs
     users.py         the rights and quotas that apply to dead letters
     admin.py         reports, lists, retries and cancels jobs
+    history.py       done and failed attempts over time
     state.py         the durable state and its changes, without I/O
     job_list.py      millions of jobs in little memory
+    ranked_list.py   ready jobs by priority
     dedup_ids.py     the deduplication ids that were seen lately
     state_log.py     stores the changes, and snapshots
 """

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from heapq import merge
 from itertools import islice, starmap
 
@@ -13,12 +15,15 @@ from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
 from logmq.broker.queues.held_back import HeldJobs
 from logmq.broker.queues.holds import problems_of
-from logmq.broker.queues.job_list import NEVER, Columns, JobList
+from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.ranked_list import RankedList
 from logmq.broker.queues.served import ServedQueue
-from logmq.broker.queues.state import Buried, PartitionState, Purged, Requeued, Scanned
-from logmq.errors import JobFinished, UnknownJob, WrongJobState
+from logmq.broker.queues.state import Buried, Jobs, PartitionState, Purged, Requeued, Scanned
+from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
+from logmq.model import Format, TopicPartition
+from logmq.records.job_headers import read_job_headers
 from logmq.turns import in_turns
 from logmq.wire.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
 
@@ -77,7 +82,18 @@ def report(served: ServedQueue) -> QueueReport:
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[*queue.problems.values(), *(() if topic is None else problems_of(queue, topic, oldest_ms))],
         version=queue.state.version,
+        paused=queue.state.is_paused,
+        rate_limit=queue.settings.rate_max,
+        priorities=_ready_by_priority(partitions),
     )
+
+
+def _ready_by_priority(partitions: list[PartitionState]) -> dict[int, int]:
+    counts = Counter[int]()
+    for jobs in partitions:
+        if isinstance(jobs.ready, RankedList):
+            counts.update(jobs.ready.counts())
+    return {priority: count for priority, count in sorted(counts.items(), reverse=True) if priority}
 
 
 def _workers(queue: Queue) -> list[WorkerReport]:
@@ -110,6 +126,36 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
     return reports
 
 
+async def find_job(served: ServedQueue, id: JobId) -> JobReport:
+    """One job in any state, or a finished one. Raises: UnknownJob, UnknownTopic, Unavailable."""
+    await bring_up_to_date(served)
+    queue, topic, (index, offset) = served.queue, served.queue.topic(), id
+    unknown = UnknownJob(f"there is no job {id} of topic {topic.name}")
+    if index >= topic.partition_count:
+        raise unknown
+    bounds, jobs = queue.context.logs.records.bounds(TopicPartition(topic.name, index)), queue.state.partitions[index]
+    if (state := jobs.state_of(offset)) is not None:
+        return await _with_message(served, next(_in_state(served, index, state, offset)))
+    if offset >= bounds.high_watermark:
+        raise unknown
+    is_finished = jobs.has_read(offset) or jobs.cancelled.get(offset) or offset < bounds.log_start_offset
+    job = await _with_message(served, JobReport(id, None if is_finished else JobState.READY, 0, None))
+    is_readable = offset >= bounds.log_start_offset and served.damage.around(index, offset) is None
+    if job.record is None and is_readable and (topic.format is Format.PLAIN or not is_finished):
+        raise unknown  # no message starts at this offset
+    return job if is_finished else _as_unread(job, queue.context.clock.now_ms())
+
+
+def _as_unread(job: JobReport, now_ms: int) -> JobReport:
+    """A job in the backlog, in the state that its headers give it."""
+    if job.record is not None:
+        with suppress(InvalidJobHeader):
+            due_ms, _, _ = read_job_headers(job.record.headers, job.record.timestamp_ms)
+            if due_ms is not None and due_ms > now_ms:
+                return replace(job, state=JobState.DELAYED, time_ms=due_ms)
+    return job
+
+
 def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[JobReport]:
     """The jobs from an offset on, without their messages."""
     queue, jobs = served.queue, served.queue.state.partitions[index]
@@ -128,10 +174,10 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
             yield JobReport(id, state, attempts, time_ms, error=queue.state.errors.get(id, "") if attempts else "")
 
 
-def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[JobList]:
+def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[Jobs]:
     """The lists of a partition that have the jobs in these states, including those behind an open transaction."""
     jobs, held = served.queue.state.partitions[index], _held(served, index)
-    lists: list[JobList] = []
+    lists: list[Jobs] = []
     lists += [*jobs.due, held.ready] if JobState.READY in states else []
     lists += [jobs.delayed, held.delayed] if JobState.DELAYED in states else []
     lists += jobs.dead.values() if JobState.DEAD in states else []
@@ -193,9 +239,7 @@ def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
     for destination, dead in list(queue.state.partitions[index].dead.items()):
-        revived = Columns()
-        for entry in filter(None, map(dead.get, offsets)):
-            revived.append(*entry)
+        revived = Columns.of(filter(None, map(dead.get, offsets)))
         if revived.offsets:
             queue.log.change(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
 

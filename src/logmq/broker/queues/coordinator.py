@@ -125,7 +125,10 @@ class QueueCoordinator:
                 starts[one.index] = max(starts.get(one.index, 0), self._logs.records.bounds(one).log_start_offset)
         if old is not None:
             self.log.change(Deleted(old.number))
-        return self._add_state(group, topic, registration.topic_id, registration.version, starts)
+        state = self._add_state(group, topic, registration.topic_id, registration.version, starts)
+        if registration.is_paused:
+            self.log.change(Scanned(state.number, 0, state.partitions[0].cursor, is_paused=True))
+        return state
 
     def close(self) -> None:
         """Stop, because another broker leads the partition now, or this one is stopping."""
@@ -216,6 +219,15 @@ class QueueCoordinator:
             if self._registry.is_limited(group, topic):
                 await self._registry.update(group, topic, is_limited=False)
 
+    async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """See `Queues.set_paused`."""
+        served = await self.find_or_create(group, topic) if is_paused else self.find(group, topic)
+        async with self._changing:
+            served.queue.topic()
+            served.queue.set_paused(is_paused)
+            await self.log.flush()
+            await self._registry.update(group, topic, is_paused=is_paused)
+
     async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
         """Where a new queue starts in each partition."""
         await self._logs.refresh_bounds(topic.partitions())
@@ -251,6 +263,7 @@ class QueueCoordinator:
             topic_id=0 if awaits_topic else state.topic_id,
             version=state.version,
             kafka_only=kafka_only,
+            is_paused=state.is_paused,
             starts={index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())},
             settings_version=max(old.settings_version, 0 if state.settings is None else state.settings.version),
         )
@@ -343,6 +356,7 @@ class QueueCoordinator:
                 served = self.find(*key)
                 served.queue.advance()
                 served.queue.forget_old_endings()
+                served.history.sample(served.queue.counters, self._context.clock.now_ms())
                 served.intake.tidy()
                 if await served.damage.recheck():
                     served.intake.restart()

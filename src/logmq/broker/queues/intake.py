@@ -1,7 +1,7 @@
 """Reads new messages into a queue, and decides for each whether it is ready, delayed or a duplicate.
 
 A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
-while enough jobs are ready, so a long backlog stays on disk.
+while enough jobs are ready, so a long backlog stays on disk, unless it has priorities.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from logmq.broker.queues.held_back import HeldBack
 from logmq.broker.queues.isolation import Isolation
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.lookahead import Lookahead
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window, damaged_range
-from logmq.broker.queues.scanning import Found, Run, scan
+from logmq.broker.queues.scanning import Found, Message, Run, scan
 from logmq.broker.queues.state import Anchor, Failure, Purged, Range, Scanned
 from logmq.errors import (
     Damaged,
@@ -31,7 +32,7 @@ from logmq.errors import (
     Unavailable,
     UnreadableBatch,
 )
-from logmq.limits import QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
+from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.wire.jobs import JobId
@@ -58,11 +59,14 @@ class Intake:
     def __init__(self, queue: Queue, damage: Damage) -> None:
         self.lock = asyncio.Lock()
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
-        self.taken_s = float("-inf")
+        self._taken_s = float("-inf")
         """When a worker last asked for jobs."""
         self.backlog = Backlog(queue)
         self.held_back = HeldBack(queue, self.backlog)
         self.isolation = Isolation(queue, self.backlog)
+        self._lookahead = Lookahead(queue)
+        self._catch_up_end_s: float | None = None
+        """Until when workers wait for the priorities in the backlog; None if all were known at the last request."""
         self._queue = queue
         self._damage = damage
         self._state = queue.state
@@ -106,6 +110,11 @@ class Intake:
         """The partitions in which the queue reads ahead."""
         return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
 
+    def _followed(self, topic: TopicMetadata) -> list[int]:
+        """The partitions that are read in the background."""
+        indexes = range(topic.partition_count)
+        return [index for index in indexes if self._has_capacity(topic, index) or self._lookahead.must_read(index)]
+
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         jobs = self._state.partitions[index]
         if not jobs.ready.count and self._queue.waiters:
@@ -125,6 +134,13 @@ class Intake:
 
     # -- on request --------------------------------------------------------------------------------------------------
 
+    def note_take(self) -> None:
+        """Note that a worker asks for jobs. After a quiet time it may wait for the priorities in a backlog again."""
+        now_s = self._clock.monotonic()
+        if self._catch_up_end_s is not None and now_s > max(self._taken_s, self._catch_up_end_s) + _IDLE_AFTER_S:
+            self._catch_up_end_s = None
+        self._taken_s = now_s
+
     async def fill(self, partitions: Collection[int] | None, count: int) -> None:
         """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
         queue = self._queue
@@ -141,6 +157,49 @@ class Intake:
             behind = [index for index in behind if self._position(index) < ends.get(index, 0)]
             if behind:
                 await asyncio.sleep(0)
+
+    async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None) -> None:
+        """Read the messages so far that may be more urgent than the ready jobs. Raises: as `fill`.
+
+        If that takes long, it stops. Later calls then only search one more chunk, until the queue has caught up.
+        """
+        if not self._logs.alone and (self._state.has_priorities or self._has_backlog(topic)):
+            await self.refresh()
+        elif self._watch is not None and len(self._watch[1]) == topic.partition_count:
+            self._catch_up_end_s = None
+            return
+        lookahead, now_s, ends = self._lookahead, self._clock.monotonic(), {}
+        for index in range(topic.partition_count) if partitions is None else partitions:
+            if (bounds := self.backlog.bounds(index)) and lookahead.position(index) < self.backlog.end_of(bounds):
+                ends[index] = self.backlog.end_of(bounds)
+        end_s = self._catch_up_end_s = self._catch_up_end_s or now_s + QUEUE_CATCH_UP_S
+        while ends:
+            for index, end in list(ends.items()):
+                if not await self._catch_up(index, end, may_read=self._clock.monotonic() < end_s):
+                    del ends[index]
+            if ends and self._clock.monotonic() >= end_s:
+                self.watch_again()
+                return
+        self._catch_up_end_s = None
+
+    def _has_backlog(self, topic: TopicMetadata) -> bool:
+        return len(self._with_capacity(topic)) < topic.partition_count
+
+    async def _catch_up(self, index: int, end: int, *, may_read: bool) -> bool:
+        """Read or search one chunk. Returns whether there is more to do before the offset `end`."""
+        lookahead, start = self._lookahead, self._position(index)
+        if not lookahead.must_read(index):
+            start = lookahead.position(index)
+            await lookahead.search(index, end)
+            has_advanced = lookahead.position(index) != start or lookahead.must_read(index)
+        elif may_read:
+            await self._read([index])
+            has_advanced = self._position(index) != start
+        else:
+            return True
+        if has_more := has_advanced and lookahead.position(index) < end:
+            await asyncio.sleep(0)
+        return has_more
 
     async def read_ahead(self) -> None:
         """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
@@ -221,7 +280,7 @@ class Intake:
                 async with self._queue.context.reader.idle_turns:
                     await asyncio.sleep(0)
             try:
-                indexes = self._with_capacity(self._queue.topic())
+                indexes = self._followed(self._queue.topic())
                 if behind := self._behind(indexes):
                     await self._read(behind)
                     await asyncio.sleep(_IDLE_PAUSE_S if self._is_idle() and not self._behind(behind) else 0)
@@ -231,7 +290,7 @@ class Intake:
                 await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
 
     def _is_idle(self) -> bool:
-        return not self._queue.waiters and self._clock.monotonic() > self.taken_s + _IDLE_AFTER_S
+        return not self._queue.waiters and self._clock.monotonic() > self._taken_s + _IDLE_AFTER_S
 
     async def _wait(self, indexes: list[int]) -> None:
         cursors = {TopicPartition(self._state.topic, index): self._state.partitions[index].cursor for index in indexes}
@@ -250,7 +309,7 @@ class Intake:
 
     def watch_again(self) -> None:
         """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
-        indexes = self._with_capacity(self._queue.topic())
+        indexes = self._followed(self._queue.topic())
         if self._watch is not None and self._watch[1:] != (indexes, self._queue.settings.reads_uncommitted):
             self._interrupt()
 
@@ -259,6 +318,7 @@ class Intake:
         self._arrived_ms.clear()
         self._read_ms.clear()
         self.held_back.forget()
+        self._lookahead.forget()
         self._interrupt()
 
     def _interrupt(self) -> None:
@@ -376,7 +436,7 @@ class Intake:
 
     def _enter(self, progress: Scanned, found: list[Found]) -> None:
         queue, index, now_ms = self._queue, progress.partition, self._clock.now_ms()
-        jobs, ready, delayed = self._state.partitions[index], Columns(), Columns()
+        ready, delayed, messages = Columns(), Columns(), list[Message]()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
         arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0
@@ -393,13 +453,16 @@ class Intake:
             elif item.dedup_id is not None and self._is_duplicate(item.dedup_id, arrived_ms, ids):
                 queue.counters.duplicates += 1
             else:
+                messages.append(item)
                 if item.due_ms is not None and item.due_ms > now_ms:
                     delayed.append(item.first_offset, item.due_ms)
                 else:
                     ready.append(item.first_offset, max(arrived_ms, item.due_ms or 0))
-                if queue.order is not None and item.key is not None and not jobs.cancelled.get(item.first_offset):
-                    queue.order[index].add(item.first_offset, item.key, jobs.running)
         self._read_ms[index] = arrived_ms
+        if messages:
+            self._join_chains(index, messages)
+            priorities = Columns.of([(one.first_offset, one.priority, 0) for one in messages if one.priority])
+            progress = replace(progress, priorities=priorities.pack())
         queue.log.change(replace(progress, ready=ready.pack(), delayed=delayed.pack(), dedup_ids=ids, failed=failed))
         if queue.order is not None:
             queue.block_followers(index, ready.offsets)
@@ -409,6 +472,13 @@ class Intake:
             queue.counters.dead += len(failed)
             self.report_malformed(index, min(failed), failed[min(failed)].reason)
             queue.announce_failures()
+
+    def _join_chains(self, index: int, messages: list[Message]) -> None:
+        if (order := self._queue.order) is not None:
+            jobs = self._state.partitions[index]
+            for message in messages:
+                if message.key is not None and not jobs.cancelled.get(message.first_offset):
+                    order[index].add(message.first_offset, message.key, jobs.running)
 
     def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
         """One dead job stands for the whole batch, since a few bytes can claim to be billions of messages."""

@@ -44,6 +44,11 @@ class Columns:
         self.top = -1
         """In a list, these two are a lower and an upper bound on the values."""
 
+    @classmethod
+    def of(cls, entries: Iterable[Entry]) -> Columns:
+        """The jobs with these entries."""
+        return cls(*zip(*entries, strict=True))
+
     def append(self, offset: int, value: int, attempts: int = 0) -> None:
         """Add a job after the others."""
         self.offsets.append(offset)
@@ -276,9 +281,7 @@ class JobList:
 
     def pop(self, offsets: Iterable[int]) -> Columns:
         """Remove and return those of these jobs that the list has. The offsets must ascend."""
-        found = Columns()
-        for entry in filter(None, map(self.get, offsets)):
-            found.append(*entry)
+        found = Columns.of(filter(None, map(self.get, offsets)))
         self.remove(found.offsets.tolist())
         return found
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.job_list import NEVER, Columns
 from logmq.broker.queues.key_order import KeyOrder
+from logmq.broker.queues.rate import StartRate
 from logmq.broker.queues.state import (
     Ending,
     Failed,
@@ -135,6 +136,8 @@ class Queue:
         """Nothing is due, and no lock expires, before these times."""
         self._is_promoting = False
         """Whether more jobs are due than one turn of the loop has made ready."""
+        self._rate: StartRate | None = None
+        self._adopt_rate()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
         for lock in state.locks():
@@ -184,6 +187,7 @@ class Queue:
         settings = self.context.settings_of(self.state.group)
         if settings is not self.settings:
             self.settings = settings
+            self._adopt_rate()
             if not settings.is_ordered:
                 self.forget_order()
             self.wake()
@@ -191,6 +195,12 @@ class Queue:
             self._expire_locks()
         if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
             self._promote()
+
+    def _adopt_rate(self) -> None:
+        if (limit := self.settings.rate_max) is None:
+            self._rate = None
+        elif self._rate is None or self._rate.per_second != limit:
+            self._rate = StartRate(limit, self._clock.monotonic())
 
     @property
     def has_due_jobs(self) -> bool:
@@ -218,6 +228,8 @@ class Queue:
         if self._due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
+        if self._rate is not None:
+            self.wake()
 
     def _promote(self) -> None:
         """Make due jobs ready, and blocked ones if keys no longer matter. It continues in the next turn if need be."""
@@ -268,10 +280,20 @@ class Queue:
         return count
 
     def capacity(self) -> int:
-        """How many more jobs may run in the whole queue."""
+        """How many more jobs may start now in the whole queue."""
+        if self.state.is_paused:
+            return 0
+        count = NEVER if self._rate is None else self._rate.allowed(self._clock.monotonic())
         if self.settings.running_max is None:
-            return NEVER
-        return self.settings.running_max - sum([len(jobs.running) for jobs in self.state.partitions.values()])
+            return count
+        running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
+        return min(count, self.settings.running_max - running_count)
+
+    def set_paused(self, is_paused: bool) -> None:
+        """Stop handing out jobs, or start again."""
+        if is_paused != self.state.is_paused:
+            self.log.change(Scanned(self.state.number, 0, self.state.partitions[0].cursor, is_paused=is_paused))
+            self.wake()
 
     def _available(self, partitions: Collection[int] | None) -> int:
         """How many ready jobs the limits on each partition let run."""
@@ -294,7 +316,10 @@ class Queue:
         if not self.waiters:
             return
         lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
-        if (available := min(self._available(None) + lacks_keys, self.capacity())) <= 0:  # a take reads the keys
+        wanted = self._available(None) + lacks_keys  # a take reads the keys
+        if (available := min(wanted, self.capacity())) <= 0:
+            if wanted and self._rate is not None and (wait_s := self._rate.wait_s()):
+                self._set_timer(max(_TIMER_MIN_S, wait_s))
             return
         woken = []
         for waiter, request in self.waiters.items():
@@ -312,21 +337,22 @@ class Queue:
         return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
     def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
-        """Lock the first ready jobs of a partition. `count_max` is how many the request still lacks.
+        """Lock the first of a partition's most urgent ready jobs. `count_max` is how many the request still lacks.
 
         With keys in order, the queue must not lack any. If it only blocks jobs, it is worth calling again.
         """
         jobs = self.state.partitions[index]
         taken_count = request.count_max - count_max
         count_max = min(count_max, self.capacity(), self._capacity_of(jobs))
-        if count_max <= 0:
+        if count_max <= 0 or not jobs.ready.count:
             return None
-        offsets, attempts = jobs.ready.front(count_max)
+        _, ready = jobs.most_urgent()
+        offsets, attempts = ready.front(count_max)
         if self.order is not None and self.block_followers(index, offsets):
-            further = jobs.ready.offsets_in(offsets[-1] + 1, NEVER, JOBS_PER_STEP)
+            further = ready.offsets_in(offsets[-1] + 1, NEVER, JOBS_PER_STEP)
             self.block_followers(index, further)
             last_checked = (further or offsets)[-1]
-            offsets, attempts = jobs.ready.front(count_max)
+            offsets, attempts = ready.front(count_max)
             count = bisect_right(offsets, last_checked)
             del offsets[count:], attempts[count:]
         if any(attempts) and self.is_suspect(max(attempts)):
@@ -335,6 +361,8 @@ class Queue:
             del offsets[count:], attempts[count:]
         if not offsets:
             return None
+        if self._rate is not None:
+            self._rate.spend(len(offsets))
         self._token += 1
         started = dict.fromkeys(offsets, 1)
         if any(attempts):

@@ -53,6 +53,7 @@ from logmq.wire.jobs import (
     JobReport,
     JobState,
     Outcome,
+    QueueHistory,
     QueueReport,
     Taken,
     TakeRequest,
@@ -407,7 +408,46 @@ class Queues:
     ) -> list[JobReport]:
         return await admin.list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
 
+    async def job(self, group: str, topic: str, id: JobId) -> JobReport:
+        """One job with its message. If it is reported as finished, that is durable.
+
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob.
+        """
+        await self._check_exists(group)
+        return await self._job(group, topic, id)
+
+    @routed("queues.job")
+    async def _job(self, group: str, topic: str, id: JobId) -> JobReport:
+        coordinator = self.coordinators.of(group)
+        job = await admin.find_job(coordinator.find(group, topic), id)
+        if job.state is None:
+            await coordinator.log.flush()
+        return job
+
+    async def history(self, group: str, topic: str) -> QueueHistory:
+        """A queue's attempts over time, since it was loaded. Raises: UnknownGroup, UnknownQueue, UnknownTopic."""
+        await self._check_exists(group)
+        return await self._history(group, topic)
+
+    @routed("queues.history")
+    async def _history(self, group: str, topic: str) -> QueueHistory:
+        served, now_ms = self.coordinators.of(group).find(group, topic), self._context.clock.now_ms()
+        served.history.sample(served.queue.counters, now_ms)
+        return served.history.report(now_ms)
+
     # -- changing queues ---------------------------------------------------------------------------------------------
+
+    async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """Stop handing out a queue's jobs, or start again. Pausing creates a missing queue.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, and as `open`.
+        """
+        await (self._prepare(group, [topic]) if is_paused else self._check_exists(group))
+        await self._set_paused(group, topic, is_paused)
+
+    @routed("queues.set_paused")
+    async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
 
     async def retry(
         self,

@@ -91,7 +91,7 @@ class Recovery:
         matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
-        offset = min(jobs.cursor, end)
+        offset, jobs.searched = min(jobs.cursor, end), min(jobs.searched, end)
         if jobs.cursor > end:
             self.lost_count += jobs.cursor - end
             self.problems["messages"] = (

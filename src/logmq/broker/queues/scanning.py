@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
@@ -15,7 +16,7 @@ from logmq.errors import InvalidJobHeader, UnreadableBatch
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.compression import CannotDecompress
-from logmq.records.job_headers import may_have_job_headers, read_job_headers
+from logmq.records.job_headers import may_have_job_headers, may_have_priorities, read_job_headers
 from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _INLINE_COUNT_MAX = 500
@@ -52,6 +53,7 @@ class Message(NamedTuple):
     key: bytes | None
     due_ms: int | None = None
     dedup_id: bytes | None = None
+    priority: int = 0
     error: str = ""
 
     @property
@@ -73,6 +75,25 @@ async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncItera
             yield found, window.chunk.next_offset
             return
         yield found, found[-1].next_offset
+
+
+async def has_priorities(window: Window) -> bool:
+    """Whether any message in a chunk may have a priority."""
+    if may_have_priorities(window.chunk.data):
+        return True
+    compressed = [(position, header) for position, header in window.headers if header.compression]
+    if sum([header.record_count for _, header in compressed]) <= _INLINE_COUNT_MAX:
+        return _have_priorities(window, compressed)
+    return await asyncio.to_thread(_have_priorities, window, compressed)
+
+
+def _have_priorities(window: Window, compressed: list[tuple[int, BatchHeader]]) -> bool:
+    for position, header in compressed:
+        with suppress(MalformedRecord, CannotDecompress):
+            batch = window.chunk.data[position : position + header.size]
+            if may_have_priorities(body_of(header, batch, DECOMPRESSED_SIZE_MAX)):
+                return True
+    return False
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:
@@ -125,7 +146,7 @@ def _messages(split: Split, first: int) -> Iterator[Message]:
 def _message(record: BatchRecord) -> Message:
     sent_ms = max(0, record.timestamp_ms)
     try:
-        due_ms, dedup_id = read_job_headers(record.headers, sent_ms)
+        due_ms, dedup_id, priority = read_job_headers(record.headers, sent_ms)
     except InvalidJobHeader as error:
         return Message(record.offset, sent_ms, None, error=str(error))
-    return Message(record.offset, sent_ms, record.key, due_ms and min(due_ms, _DUE_MAX_MS), dedup_id)
+    return Message(record.offset, sent_ms, record.key, due_ms and min(due_ms, _DUE_MAX_MS), dedup_id, priority)

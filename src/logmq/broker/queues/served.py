@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.dead_letters import DeadLetters
+from logmq.broker.queues.history import History
 from logmq.broker.queues.intake import READ_FAILURES, Intake
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Selection
@@ -16,6 +18,9 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.turns import in_turns
 from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
+
+_LOCKS_PER_TURN = 4
+"""Jobs with the same priority may be far apart, so that each lock takes many reads."""
 
 
 class Handout:
@@ -51,6 +56,7 @@ class ServedQueue:
         self.damage = Damage(queue)
         self.intake = Intake(queue, self.damage)
         self.dead_letters = DeadLetters(queue, self.damage)
+        self.history = History(queue.context.clock.now_ms())
         self.requests_lock = asyncio.Lock()
         """Held by a request that retries or cancels jobs."""
         self.retry_count = 0
@@ -74,7 +80,7 @@ class ServedQueue:
             if not 0 <= index < topic.partition_count:
                 await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
                 topic = queue.topic()
-        self.intake.taken_s = queue.context.clock.monotonic()
+        self.intake.note_take()
         queue.advance()
         if queue.lacks_keys:
             await self.intake.read_keys(self.dead_letters.messages)
@@ -87,14 +93,20 @@ class ServedQueue:
                     handout.failure = error
                 if not queue.ready_count(partitions):
                     return
-            await self._take_in_turn(topic, partitions, handout)
+            if topic.format is Format.BATCH and queue.capacity() > 0:
+                try:
+                    await self.intake.find_priorities(topic, partitions)
+                except READ_FAILURES as error:
+                    handout.failure = error
+            indexes = range(topic.partition_count) if partitions is None else partitions
+            take_ready = self._take_by_priority if queue.state.has_priorities else self._take_in_turn
+            await take_ready(topic, indexes, handout)
             # Otherwise none of the ready jobs could run after all, but unread messages may have some that can.
             if len(handout.taken) > count or queue.ready_count(partitions):
                 return
 
-    async def _take_in_turn(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
+    async def _take_in_turn(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
         queue = self.queue
-        indexes = range(topic.partition_count) if partitions is None else partitions
         first = self._turn
         for number in range(first, first + len(indexes)):
             index, count = indexes[number % len(indexes)], len(handout.taken)
@@ -105,15 +117,34 @@ class ServedQueue:
                 if handout.is_full or queue.capacity() <= 0:
                     return
 
+    async def _take_by_priority(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
+        """Take from whichever partition has the most urgent jobs, again and again. Equal ones take turns."""
+        queue, partitions, used = self.queue, self.queue.state.partitions, set[int]()
+        in_turn = [*indexes[self._turn :], *indexes[: self._turn]]
+        while not handout.is_full and queue.capacity() > 0:
+            ready = [index for index in in_turn if partitions[index].ready.count]
+            index = max(ready, key=lambda index: partitions[index].most_urgent()[0], default=None)
+            if index is None or (index in used and handout.request.is_kafka):  # its response has a partition once
+                return
+            count = len(handout.taken)
+            await self._take_from(topic, index, handout)
+            if len(handout.taken) == count:
+                in_turn.remove(index)
+                continue
+            used.add(index)
+            self._turn = (indexes.index(index) + 1) % len(indexes)
+            if not len(handout.taken) % _LOCKS_PER_TURN:
+                await asyncio.sleep(0)
+
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
-        queue, ready = self.queue, self.queue.state.partitions[index].ready
+        queue, jobs = self.queue, self.queue.state.partitions[index]
         while True:
             if queue.lacks_keys:
                 await self.intake.read_keys(self.dead_letters.messages)
-            ready_count = ready.count
+            ready_count = jobs.ready.count
             lock = queue.lock_jobs(index, handout.request, handout.count_left)
             if lock is None:
-                if ready.count in {0, ready_count}:
+                if jobs.ready.count in {0, ready_count}:
                     return
                 await asyncio.sleep(0)  # it has blocked jobs that wait for their keys, and there may be more
                 continue

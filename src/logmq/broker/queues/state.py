@@ -21,11 +21,14 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.ranked_list import RankedList
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX
 from logmq.wire.jobs import JobId, JobState, Outcome
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+Jobs: TypeAlias = JobList | RankedList
 
 _ITEMS_PER_ROW = 5_000
 _ERRORS_PER_ROW = 50
@@ -178,6 +181,12 @@ class Scanned(_Change, frozen=True, tag=4):
     endings: list[Ending] = []
     results: dict[str, int] = {}
     errors: list[tuple[JobId, str]] = []
+    priorities: bytes = b""
+    dead_priorities: bytes = b""
+    """Packed `Columns`, which come before or with the jobs that they belong to."""
+    searched: int | None = None
+    is_paused: bool | None = None
+    """Each of these two replaces what the state has, unless it is None."""
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -251,22 +260,27 @@ class PartitionState:
         "cancelled",
         "cursor",
         "dead",
+        "dead_priorities",
         "delayed",
         "failed",
         "gaps",
+        "priorities",
         "ready",
         "revived",
         "running",
+        "searched",
         "unreadable",
     )
 
     def __init__(self) -> None:
         self.cursor = 0
+        self.searched = 0
+        """The messages from the cursor up to this offset have no priorities."""
         self.gaps: list[Range] = []
         """The offsets before the cursor that have not been read, because they were damaged. In ascending order."""
         self.anchors: list[Anchor] = []
         """An early one, and the latest."""
-        self.ready = JobList()
+        self.ready: Jobs = JobList()
         """With the time since which each has been ready."""
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
@@ -281,14 +295,17 @@ class PartitionState:
         self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
+        self.priorities = JobList()
+        self.dead_priorities = JobList()
+        """The priorities other than 0. The second list has those of the jobs in `dead`, and the first all others."""
 
     @property
-    def due(self) -> tuple[JobList, ...]:
+    def due(self) -> tuple[Jobs, ...]:
         """The lists of jobs that are shown as ready."""
         return self.ready, self.blocked, self.unreadable
 
     @property
-    def waiting(self) -> tuple[JobList, ...]:
+    def waiting(self) -> tuple[Jobs, ...]:
         """The lists of jobs that wait for an attempt."""
         return *self.due, self.delayed
 
@@ -306,6 +323,10 @@ class PartitionState:
     def has_revived(self) -> bool:
         """Whether any unfinished job was sent back from the dead letters."""
         return any(jobs.count for jobs in self.revived.values())
+
+    def most_urgent(self) -> tuple[int, JobList]:
+        """The highest priority of the ready jobs, of which there must be some, and the jobs that have it."""
+        return (0, self.ready) if isinstance(self.ready, JobList) else self.ready.top()
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it is finished or has not been read."""
@@ -347,6 +368,20 @@ class PartitionState:
             for jobs in (self.delayed, self.blocked, self.unreadable, *self.dead.values()):
                 offsets = jobs.remove(offsets)
 
+    def forget(self, offsets: list[int]) -> None:
+        """Remove jobs, and all that is known about them."""
+        self.take_out(offsets)
+        for copies in self.revived.values():
+            copies.remove(offsets)
+        if self.priorities.count or self.dead_priorities.count:
+            self.dead_priorities.remove(self.priorities.remove(offsets))
+
+    def forget_waiting(self, start: int, end: int, facts: JobList) -> None:
+        """Remove the offsets in `[start, end)` from a list of facts about jobs, except for running and failed jobs."""
+        kept = facts.pop(sorted([*self.running, *self.failed]) if facts.count else ())
+        facts.remove_range(start, end)
+        facts.add(kept)
+
     def locks(self) -> list[Lock]:
         """The locks that hold jobs."""
         return list(dict.fromkeys(self.running.values()))
@@ -364,6 +399,9 @@ class QueueState:
         """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
         self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
         self.dedup_ids = DedupIds()
+        self.is_paused = False
+        self.has_priorities = False
+        """Whether any job has had one since the queue was loaded."""
         self.move: Move | None = None
         self.settings: SettingsCopy | None = None
         self.tokens = list(created.tokens)
@@ -435,6 +473,12 @@ class QueueState:
             jobs.gaps = change.gaps
         jobs.anchors = change.anchors or jobs.anchors
         self.settings = change.settings or self.settings
+        if change.searched is not None:
+            jobs.searched = change.searched
+        if change.is_paused is not None:
+            self.is_paused = change.is_paused
+        if change.priorities or change.dead_priorities:
+            self._add_priorities(jobs, change)
         if change.ready:
             jobs.ready.add(Columns.unpack(change.ready))
         if change.delayed:
@@ -442,7 +486,7 @@ class QueueState:
         jobs.failed.update(change.failed)
         if jobs.cancelled.count:
             if change.ready or change.delayed or change.failed:
-                jobs.take_out(jobs.cancelled.offsets_in(0, jobs.cursor))
+                jobs.forget(jobs.cancelled.offsets_in(0, jobs.cursor))
             jobs.cancelled.remove_range(0, jobs.cursor)
         self.dedup_ids.update(change.dedup_ids)
         if change.results:
@@ -454,6 +498,13 @@ class QueueState:
         for id, error in change.errors:
             self._note_error(id, error)
 
+    def _add_priorities(self, jobs: PartitionState, change: Scanned) -> None:
+        self.has_priorities = True
+        if isinstance(jobs.ready, JobList):
+            jobs.ready = RankedList(jobs.ready, jobs.priorities)
+        jobs.priorities.add(Columns.unpack(change.priorities))
+        jobs.dead_priorities.add(Columns.unpack(change.dead_priorities))
+
     def _note_error(self, id: JobId, error: str) -> None:
         self.errors.pop(id, None)
         self.errors[id] = error
@@ -461,22 +512,19 @@ class QueueState:
             del self.errors[next(iter(self.errors))]
 
     def _finish(self, jobs: PartitionState, offsets: list[int]) -> None:
-        self._forget(jobs, offsets)
+        jobs.forget(offsets)
         if offsets and offsets[-1] >= jobs.cursor:
             unread = Columns()
             unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
             jobs.cancelled.add(unread)
 
-    def _forget(self, jobs: PartitionState, offsets: list[int]) -> None:
-        jobs.take_out(offsets)
-        for copies in jobs.revived.values():
-            copies.remove(offsets)
-
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
         columns = Columns.unpack(change.jobs)
         offsets = columns.offsets.tolist()
         if not change.is_revived:
-            self._forget(jobs, offsets)
+            priorities = Columns.of(filter(None, map(jobs.priorities.get, offsets)))
+            jobs.forget(offsets)
+            jobs.dead_priorities.add(priorities)
             jobs.dead[change.destination].add(columns)
             self.move = None
             return
@@ -484,6 +532,7 @@ class QueueState:
         if change.time_ms is not None:
             for dead in jobs.dead.values():
                 dead.remove(offsets)
+            jobs.priorities.add(jobs.dead_priorities.pop(offsets))
             ready = Columns()
             ready.append_run(offsets, change.time_ms)
             jobs.ready.add(ready)
@@ -492,10 +541,8 @@ class QueueState:
         for waiting in jobs.waiting:
             waiting.remove_range(0, change.end)
         jobs.gaps = jobs.gaps_without(0, change.end)
-        for copies in jobs.revived.values():
-            unfinished = copies.pop(sorted([*jobs.running, *jobs.failed]) if copies.count else ())
-            copies.remove_range(0, change.end)
-            copies.add(unfinished)
+        for facts in (*jobs.revived.values(), jobs.priorities):
+            jobs.forget_waiting(0, change.end, facts)
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         start = change.offset if change.keeps_earlier else 0
@@ -503,7 +550,8 @@ class QueueState:
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
         for waiting in (*jobs.waiting, jobs.cancelled, *jobs.revived.values()):
             waiting.remove_range(start)
-        for dead in jobs.dead.values():
+        jobs.forget_waiting(start, NEVER, jobs.priorities)
+        for dead in (*jobs.dead.values(), jobs.dead_priorities):
             dead.remove_range(change.offset)
         jobs.gaps = jobs.gaps_without(start, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
@@ -514,7 +562,7 @@ class QueueState:
             self.tokens = []
             self.endings.clear()
         self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}
-        jobs.cursor, self.version = change.offset, change.version
+        jobs.cursor, jobs.searched, self.version = change.offset, 0, change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
         """The changes that rebuild the state as it is now. It may change while they are being iterated."""
@@ -522,11 +570,13 @@ class QueueState:
         first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
         partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
         errors = [one for one in self.errors.items() if self._is_unfinished(one[0])]
-        has_more = self.dedup_ids or self.settings or self.endings or self.results or errors
+        has_more = self.dedup_ids or self.settings or self.endings or self.results or errors or self.is_paused
         cursor = self.partitions[0].cursor if has_more else 0
         pieces = chain(*map(_in_pieces, self.dedup_ids.shards.values()))
         ids = (Scanned(number, 0, cursor, dedup_ids=piece) for piece in pieces)
         last: list[Change] = [] if self.settings is None else [Scanned(number, 0, cursor, settings=self.settings)]
+        if self.is_paused:
+            last.append(Scanned(number, 0, cursor, is_paused=True))
         if self.endings or self.results:
             last.append(Scanned(number, 0, cursor, endings=list(self.endings.values()), results=self.results))
         starts = range(0, len(errors), _ERRORS_PER_ROW)
@@ -541,7 +591,7 @@ def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Chan
     """The part of a snapshot for one partition. It copies now only what is quick to copy."""
     cursor, locks, failed = jobs.cursor, jobs.locks(), _in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
-    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors)
+    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, searched=jobs.searched)
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
     ready = chain(jobs.unreadable.packed(), jobs.blocked.packed(), jobs.ready.packed())
@@ -549,6 +599,8 @@ def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Chan
         (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),
         (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True)),
         [position],
+        (Scanned(number, index, cursor, priorities=piece) for piece in jobs.priorities.packed()),
+        (Scanned(number, index, cursor, dead_priorities=piece) for piece in jobs.dead_priorities.packed()),
         (Scanned(number, index, cursor, failed=piece) for piece in failed),
         (Scanned(number, index, cursor, ready=piece) for piece in ready),
         (Scanned(number, index, cursor, delayed=piece) for piece in jobs.delayed.packed()),

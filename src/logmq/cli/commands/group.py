@@ -123,7 +123,7 @@ def _describe_queues(server: Address, description: GroupDescription, output: Out
         _print_members(description)
 
 
-for command in (group_queues.jobs, group_queues.retry, group_queues.cancel, group_queues.settings):
+for command in group_queues.COMMANDS:
     group.add_command(command)
 
 

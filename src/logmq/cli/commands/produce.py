@@ -23,6 +23,7 @@ from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.errors import ProduceError, ServerError
 from logmq.errors import RequestError
+from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
 
 _FORMATS = {
@@ -78,6 +79,12 @@ class DueTime(click.ParamType[int, str]):
 )
 @click.option("due_ms", "--due", type=DueTime(), help="The same for a local time, such as 2030-01-31T09:00.")
 @click.option("--dedup-id", metavar="ID", help="Let queues skip the message if a recent one had this id.")
+@click.option(
+    "--priority",
+    type=click.IntRange(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX),
+    metavar="NUMBER",
+    help="Let queues hand out the messages before those with a lower priority.",
+)
 @click.option("--spread", is_flag=True, help="Use all partitions: by key, or round-robin without one.")
 @click.option(
     "--encoding", metavar="NAME", default=AUTO, help="Encoding of the input, such as cp1252; bytes leaves it unchanged."
@@ -104,6 +111,7 @@ def produce(
     delay_ms: int | None,
     due_ms: int | None,
     dedup_id: str | None,
+    priority: int | None,
     spread: bool,
     encoding: str,
     delimiter: str | None,
@@ -127,7 +135,7 @@ def produce(
     recipe = Recipe(
         form or _default_format(file, table, key_field, key_separator),
         None if key is None else os.fsencode(key),
-        headers + _job_headers(delay_ms, due_ms, dedup_id, is_single=message is not None),
+        headers + _job_headers(delay_ms, due_ms, dedup_id, priority, is_single=message is not None),
         None if key_separator is None else os.fsencode(key_separator),
         target.index,
         spread,
@@ -148,18 +156,19 @@ def produce(
 
 
 def _job_headers(
-    delay_ms: int | None, due_ms: int | None, dedup_id: str | None, *, is_single: bool
+    delay_ms: int | None, due_ms: int | None, dedup_id: str | None, priority: int | None, *, is_single: bool
 ) -> tuple[tuple[str, str], ...]:
     """The headers for the options that concern queues. Raises: click.UsageError."""
-    if delay_ms is None and due_ms is None and dedup_id is None:
+    if delay_ms is None and due_ms is None and dedup_id is None and not priority:
         return ()
-    from logmq.records.job_headers import DEDUP_ID, DELAY, DUE  # noqa: PLC0415 - it loads the settings
+    from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, PRIORITY  # noqa: PLC0415 - it loads the settings
 
     if delay_ms is not None and due_ms is not None:
         raise click.UsageError("use either --delay or --due, not both")
     if dedup_id is not None and not is_single:
         raise click.UsageError("--dedup-id needs a MESSAGE: with one id for all lines, only one would be a job")
-    values = {DELAY: None if delay_ms is None else f"{delay_ms}ms", DUE: due_ms, DEDUP_ID: dedup_id}
+    delay = None if delay_ms is None else f"{delay_ms}ms"
+    values = {DELAY: delay, DUE: due_ms, DEDUP_ID: dedup_id, PRIORITY: priority or None}
     return tuple([(name, str(value)) for name, value in values.items() if value is not None])
 
 

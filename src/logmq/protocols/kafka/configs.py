@@ -317,6 +317,8 @@ def _queue_chain(row: QueueSetting, broker: Config, *, kafka_only: bool) -> list
 def _queue_setting_type(row: QueueSetting) -> Type:
     if isinstance(row.default, bool | str):
         return Type.BOOLEAN if isinstance(row.default, bool) else Type.STRING
+    if row.field == "rate_max":
+        return Type.DOUBLE
     return Type.INT if row.name.startswith("share.") else Type.LONG
 
 

@@ -270,7 +270,8 @@ _TABLE = (
         "MESSAGE lines, then END <next offset>", "FOLLOW greetings earliest",
         _words(Follow, topic=parse_partition, offset=parse_start), needs("read topic")),
     _job_command("SEND",
-        f"{_TARGET} [delay=<duration>] [due=<time>] [key=<key>] [dedup=<id>] <-- message|length=<length>>",
+        f"{_TARGET} [delay=<duration>] [due=<time>] [key=<key>] [dedup=<id>] [priority=<number>]"
+        " <-- message|length=<length>>",
         "appends a job with options: the rest of the line after --, or the <length> bytes that follow this line",
         "OK <job>", "SEND emails delay=1h -- goodbye", job_arguments.parse_send,
         needs("write topic", remark="and create to make it")),

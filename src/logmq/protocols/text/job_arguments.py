@@ -18,13 +18,13 @@ from logmq.limits import JOB_LOCK_MAX_MS, JOBS_TAKEN_MAX
 from logmq.protocols.text.arguments import parse_group, parse_length, parse_number, parse_partition, parse_topic
 from logmq.protocols.text.errors import BadCount, BadDuration, CommandError, MissingArgument, UnexpectedArgument, show
 from logmq.protocols.text.requests import AnnouncedWrite, Cancel, Done, Extend, Reject, Retry, Send, Take
-from logmq.records.job_headers import DEDUP_ID, DELAY, DUE
+from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, PRIORITY
 
 CACHED_LINE_COUNT = 1024
 """A worker sends the same TAKE, and the same start of a DONE, for every job."""
 _QUEUE = ("<group>", "<topic>")
 _RECEIPT = (*_QUEUE, "<receipt>")
-_HEADERS = {b"delay": DELAY, b"due": DUE, b"dedup": DEDUP_ID}
+_HEADERS = {b"delay": DELAY, b"due": DUE, b"dedup": DEDUP_ID, b"priority": PRIORITY}
 
 
 @lru_cache(CACHED_LINE_COUNT)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Raw, Struct
 
-from logmq.limits import HTTP_TIMESTAMP_MAX_MS, JOB_DELAY_MAX_MS, PARTITION_COUNT_MAX
+from logmq.limits import HTTP_TIMESTAMP_MAX_MS, JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX, PARTITION_COUNT_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import Base64
 
@@ -21,6 +21,9 @@ _FloatTimestamp = Annotated[float, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, multiple
 DelayTime = Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS, description="queues hand the record out after this time")]
 DueTime = Annotated[int, Meta(ge=0, le=HTTP_TIMESTAMP_MAX_MS, description="queues hand the record out at this time")]
 DedupId = Annotated[str, Meta(min_length=1, description="queues skip the record if they have recently seen this id")]
+Priority = Annotated[
+    int, Meta(ge=-JOB_PRIORITY_MAX, le=JOB_PRIORITY_MAX, description="queues hand out higher priorities first")
+]
 
 
 class Header(Struct, frozen=True, forbid_unknown_fields=True):
@@ -44,6 +47,7 @@ class NewRecord(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     delay_ms: DelayTime | None = None
     due_ms: DueTime | None = None
     dedup_id: DedupId | None = None
+    priority: Priority | None = None
     offset: Annotated[float, Meta(description="ignored, so that exported records can be sent again")] | None = None
     size_bytes: Annotated[float, Meta(description="ignored, like `offset`")] | None = None
     decoded: Annotated[Raw, Meta(description="ignored, like `offset`")] = NO_TEXT
@@ -67,6 +71,7 @@ class ProduceQuery(Query, frozen=True):
     delay_ms: DelayTime | None = None
     due_ms: DueTime | None = None
     dedup_id: DedupId | None = None
+    priority: Priority | None = None
 
 
 class Placed(Struct, frozen=True, gc=False):

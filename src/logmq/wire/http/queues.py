@@ -25,7 +25,8 @@ class QueueLine(Struct, frozen=True):
     """A queue in a list, with the number of its jobs in each state.
 
     `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
-    since which the oldest ready job has been waiting. `problems` are for an operator to look into.
+    since which the oldest ready job has been waiting. `problems` are for an operator to look into. A queue that is
+    `paused` hands out no jobs, and `rate_limit` is how many may start per second.
     """
 
     group: str
@@ -39,6 +40,8 @@ class QueueLine(Struct, frozen=True):
     dead_letter_topic: str | None
     worker_count: int
     problems: list[str]
+    paused: bool
+    rate_limit: float | None
 
 
 class QueuePage(Struct, frozen=True):
@@ -78,22 +81,49 @@ class CountersAnswer(Struct, frozen=True):
     lost: int
 
 
+class PriorityCount(Struct, frozen=True):
+    """How many ready jobs have a priority, not counting those that wait for their keys."""
+
+    priority: int
+    ready: int
+
+
 class QueueAnswer(QueueLine, frozen=True):
     """A queue, as in a list, with its partitions, workers and counters.
 
-    `version` grows when the queue is created again or its offsets are set.
+    `version` grows when the queue is created again or its offsets are set. `priorities` has those other than 0,
+    highest first.
     """
 
     partitions: list[QueuePartition]
     workers: list[WorkerAnswer]
     counters: CountersAnswer
     version: int
+    priorities: list[PriorityCount]
 
 
 class QueuesAnswer(Struct, frozen=True):
     """The queues of a group, by topic."""
 
     queues: list[QueueAnswer]
+
+
+class HistoryAnswer(Struct, frozen=True):
+    """The attempts that were done and that failed, in consecutive intervals from `start_ms` up to the current one.
+
+    It covers the last 24 hours, or the time since a broker last loaded the queue.
+    """
+
+    start_ms: int
+    interval_ms: int
+    done: list[int]
+    failed: list[int]
+
+
+class JobQuery(DecodingQuery, frozen=True):
+    """How to show the message of a job."""
+
+    values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
 
 
 class JobsQuery(DecodingQuery, frozen=True):
@@ -103,17 +133,18 @@ class JobsQuery(DecodingQuery, frozen=True):
     after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
+    search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
 
 
 class JobAnswer(Struct, frozen=True):
-    """An unfinished job. `attempts` includes a running one, and `error` says why the last one failed.
+    """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
     `time_ms` is when the job became ready, is due, started or died, depending on its state. `record` is null if its
-    message can no longer be read.
+    message can no longer be read. Of a `finished` job, only the message is known.
     """
 
     id: str
-    state: JobState
+    state: Literal["ready", "delayed", "running", "dead", "finished"]
     attempts: int
     time_ms: int | None
     error: str | None
@@ -123,7 +154,7 @@ class JobAnswer(Struct, frozen=True):
 
 
 class JobPage(Struct, frozen=True):
-    """Jobs by partition and offset; `next` is the next page's `after`."""
+    """Jobs by partition and offset; `next` is the next page's `after`. In a search, any page can be short or empty."""
 
     jobs: list[JobAnswer]
     next: str | None
@@ -159,6 +190,10 @@ LIST_QUEUES_OF_GROUP = Call("GET", "/groups/{group}/queues", answer=QueuesAnswer
 DESCRIBE_QUEUE = Call("GET", QUEUE_PATH, answer=QueueAnswer)
 CREATE_QUEUE = Call("PUT", QUEUE_PATH, answer=QueueAnswer)
 DELETE_QUEUE: Call[None] = Call("DELETE", QUEUE_PATH)
+PAUSE_QUEUE: Call[None] = Call("POST", f"{QUEUE_PATH}/pause")
+RESUME_QUEUE: Call[None] = Call("POST", f"{QUEUE_PATH}/resume")
+QUEUE_HISTORY = Call("GET", f"{QUEUE_PATH}/history", answer=HistoryAnswer)
 LIST_JOBS = Call("GET", f"{QUEUE_PATH}/jobs", query=JobsQuery, answer=JobPage)
+DESCRIBE_JOB = Call("GET", f"{QUEUE_PATH}/jobs/{{job}}", query=JobQuery, answer=JobAnswer)
 RETRY_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/retry", body=JobsToRetry, answer=JobCount)
 CANCEL_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/cancel", body=JobsToCancel, answer=JobCount)

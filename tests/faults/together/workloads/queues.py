@@ -32,6 +32,9 @@ class Queues(Workload):
         super().__init__(stage)
         stage.deployment.create_topic(TOPIC, 3, {"retention.ms": "2s"})
         stage.deployment.call("PUT", _PATH)
+        stage.deployment.call("PATCH", f"/groups/{GROUP}/settings", {"settings": {"queue.rate.limit": 1000}})
+        self._pauses: list[tuple[float, float, float]] = []
+        """When each pause was requested and confirmed, and when its end was requested."""
         self._history = JobHistory(crashes_s=stage.deployment.crashes_s)
         self._numbers = itertools.count()
         self._due_s: dict[bytes, float] = {}
@@ -44,9 +47,11 @@ class Queues(Workload):
             stage.run("text worker", stage.over_text(partial(self._work_over_text, random)))
             stage.run("HTTP worker", self._work_over_http(stage.random(f"HTTP worker {number}")))
         stage.run("Python worker", self._work_with_python(stage.random("Python worker")))
+        stage.run("operator", self._pause_and_resume(), pause_s=0.2, is_writer=True)
 
     def settle(self) -> None:
         def is_empty() -> bool:
+            self.stage.deployment.call("POST", f"{_PATH}/resume")
             queue = self.stage.deployment.call("GET", _PATH)
             return not any(queue[state] for state in ("ready", "delayed", "running"))
 
@@ -62,7 +67,25 @@ class Queues(Workload):
         history.dead_letters = [letter["value"].encode() for letter in letters]
         print(f"{len(history.sent)} jobs, {len(history.dead_letters)} dead letters")
         assert history.dead_letters
-        return history.anomalies()
+        in_pauses = [
+            f"{one.value!r} was handed out during a pause"
+            for asked_s, start_s, end_s in self._pauses
+            for one in history.handouts
+            if start_s < one.asked_s and one.got_s < end_s and not stage.may_be_lost(asked_s, start_s)
+        ]
+        return history.anomalies() + in_pauses
+
+    def _pause_and_resume(self) -> Steps:
+        queue = self.stage.log.queue(GROUP, TOPIC)
+        while True:
+            asked_s = time.monotonic()
+            queue.pause()
+            start_s = time.monotonic()
+            yield True
+            self._pauses.append((asked_s, start_s, time.monotonic()))
+            queue.resume()
+            for _ in range(8):
+                yield True
 
     # -- producers ---------------------------------------------------------------------------------------------------
 
@@ -84,7 +107,8 @@ class Queues(Workload):
 
     def _send_with_python(self) -> Steps:
         topic = self.stage.log.topic(TOPIC)
-        return self._send(lambda value, delay_ms: topic.send(value, delay=delay_ms / 1000))
+        priority = partial(self.stage.random("priorities").randint, -2, 2)
+        return self._send(lambda value, delay_ms: topic.send(value, delay=delay_ms / 1000, priority=priority()))
 
     # -- workers -----------------------------------------------------------------------------------------------------
 

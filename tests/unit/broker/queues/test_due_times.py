@@ -32,7 +32,7 @@ MALFORMED = [
 @pytest.mark.parametrize("text", [b"1893456000000", b"2030-01-01T00:00:00Z", b"2030-01-01 01:00:00.000+01:00"])
 def test_a_due_time_is_a_number_or_a_date(text: bytes) -> None:
     """Both as other programs write them."""
-    assert read_job_headers([("other", None), (DUE, text)], 0) == (1_893_456_000_000, None)
+    assert read_job_headers([("other", None), (DUE, text)], 0) == (1_893_456_000_000, None, 0)
 
 
 @on_one_broker

@@ -15,6 +15,7 @@ from tests.unit.protocols.http.test_rights import opened
 from logmq.broker.groups.share.group import ShareHeartbeat
 from logmq.broker.groups.share.groups import ShareGroups
 from logmq.protocols.http.app import make_app
+from logmq.protocols.http.handlers import queues as handlers
 
 QUEUE = "/groups/mailers/queues/emails"
 
@@ -173,6 +174,59 @@ async def test_records_can_be_delayed_and_deduplicated(http: HttpStage) -> None:
         assert values(jobs) == [value]
         await tell(http, "done", receipt=jobs[0]["receipt"])
         move(http, 61_000)
+
+
+async def test_records_can_have_priorities(http: HttpStage) -> None:
+    await send(http, "low", priority=-3)
+    await send(http, "usual", priority=0)
+    await http.post("emails", b"high", params={"priority": 100})
+    queue = (await http.client.put(QUEUE)).json()
+    assert queue["priorities"] == [{"priority": 100, "ready": 1}, {"priority": -3, "ready": 1}]
+    series = 'logmq_queue_priority_jobs{consumergroup="mailers",topic="emails",priority="high"} 1\n'
+    assert series in (await http.client.get("/metrics")).text
+    assert values(await take(http, count=9)) == ["high", "usual", "low"]
+    for wrong in 101, 1.5, "1", True:
+        refusal = await http.post("emails", {"value": "x", "priority": wrong})
+        assert (refusal.status_code, refusal.json()["field"]) == (400, "priority")
+
+
+async def test_pausing_is_shown_and_audited(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
+    await send(http, "a")
+    caplog.set_level(logging.INFO, "logmq.audit")
+    caplog.clear()
+    assert (await http.client.post(f"{QUEUE}/pause")).status_code == 204
+    assert (await take(http), (await http.client.get("/queues")).json()["queues"][0]["paused"]) == ([], True)
+    assert 'logmq_queue_paused{consumergroup="mailers",topic="emails"} 1\n' in (await http.client.get("/metrics")).text
+    assert (await http.client.post(f"{QUEUE}/resume")).status_code == 204
+    assert values(await take(http)) == ["a"]
+    audited = [(one.getMessage(), vars(one)["target"]) for one in caplog.records if one.name == "logmq.audit"]
+    assert audited == [(f"queue.{verb}", "mailers/emails") for verb in ("create", "pause", "resume")]
+
+
+async def test_one_job_is_found_by_its_id_or_receipt(http: HttpStage) -> None:
+    await send(http, "a")
+    (job,) = await take(http)
+    assert (await http.client.get(f"{QUEUE}/jobs/0-0")).json()["state"] == "running"
+    await tell(http, "done", receipt=job["receipt"])
+    found = (await http.client.get(f"{QUEUE}/jobs/{job['receipt']}")).json()
+    assert (found["id"], found["state"], found["record"]["value"]) == ("0-0", "finished", "a")
+    assert (await http.client.get(f"{QUEUE}/history")).json()["done"] == [1]
+    codes = [(await http.client.get(f"{QUEUE}/jobs/{id}")).json()["code"] for id in ("0-1", "seven")]
+    assert codes == ["UNKNOWN_JOB", "INVALID_JOB_ID"]
+
+
+async def test_a_search_examines_a_limited_number_of_jobs_for_each_page(
+    http: HttpStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(handlers, "JOBS_LISTED_MAX", 2)
+    monkeypatch.setattr(handlers, "JOBS_SEARCHED_MAX", 4)
+    await send(http, *"abcde", "for ZOË")
+    await send(http, "f", key="zoë")
+    await http.client.put(QUEUE)
+    pages = [await listed(http, "ready", search="Zoë")]
+    while pages[-1]["next"]:
+        pages.append(await listed(http, "ready", search="Zoë", after=pages[-1]["next"]))
+    assert [values(page["jobs"]) for page in pages] == [[], ["for ZOË"], ["f"]]
 
 
 async def test_a_long_poll_ends_with_its_client_and_wakes_for_a_released_job(http: HttpStage) -> None:

@@ -163,9 +163,11 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     f"PUT {QUEUE}": (MAILERS, {}, WORK),
     f"DELETE {QUEUE}": (MAILERS, {}, ["delete group:mailers", "read topic:orders"]),
     f"GET {QUEUE}/jobs": (f"{MAILERS}/jobs?state=ready", {}, ["describe group:mailers", "read topic:orders"]),
+    f"GET {QUEUE}/jobs/{{job}}": (f"{MAILERS}/jobs/0-0", {}, ["describe group:mailers", "read topic:orders"]),
+    f"GET {QUEUE}/history": (f"{MAILERS}/history", {}, ["describe group:mailers", "describe topic:orders"]),
     **{
         f"POST {QUEUE}/{verb}": (f"{MAILERS}/{verb}", {"json": {}}, WORK)
-        for verb in ("take", "done", "retry", "reject", "extend", "jobs/retry", "jobs/cancel")
+        for verb in ("take", "done", "retry", "reject", "extend", "jobs/retry", "jobs/cancel", "pause", "resume")
     },
     "GET /acls": ("/acls", {}, ["describe cluster"]),
     "POST /acls": ("/acls", {"json": {"rules": [RULE]}}, ["alter cluster"]),

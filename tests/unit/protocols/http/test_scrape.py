@@ -91,6 +91,8 @@ async def test_both_exposition_formats_agree(http: HttpStage, accept: str) -> No
     await http.broker.commit_offsets("readers", {TopicPartition("lines", 0): 0})
     await http.broker.append([part(7, 0, "open", partition=TopicPartition("orders", 1))])
     await worked(http)
+    await http.post("emails", {"value": "urgent", "priority": 1})
+    await http.broker.groups.settings.alter(f"{ODD_NAME}2", {"queue.rate.limit": "5"})
     await http.client.put("/topics/emails/schedules/s", json={"every_ms": 60_000, "value": "x"})
     http.context.broker.metrics.tls.certificate_expiry_s = 1.8e9
     found = {family.name: family for family in (await scraped(http, accept)).families}

@@ -28,6 +28,7 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
     "key": PathParameter("the key of the record; a slash in it is written %2F", "customer-1"),
     "offset": PathParameter("the offset of the record", "0", r"^[0-9]{1,19}$"),
     "partition": PathParameter("the number of the partition", "0", r"^[0-9]{1,9}$"),
+    "job": PathParameter("the id of a job, or a receipt", "0-1", r"^[0-9]{1,9}-[0-9]{1,18}(-[0-9a-f]{1,15})?$"),
     "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
     "user": PathParameter("the name of the user", "alice"),
     "name": PathParameter("the name of the token", "nightly"),
@@ -82,7 +83,7 @@ _QUEUE = "/groups/{group}/queues/{topic}"
 _QUEUE_LINE = {
     "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "running": 1, "dead": 0,
     "oldest_ready_ms": 1767225600000, "next_due_ms": None, "dead_letter_topic": "dlq.orders.billing", "worker_count": 1,
-    "problems": [],
+    "problems": [], "paused": False, "rate_limit": None,
 }  # fmt: skip
 _JOB = {
     "id": "0-0", "state": "dead", "attempts": 10, "time_ms": 1767225600000, "error": "card declined", "worker": None,
@@ -205,6 +206,10 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ),
     ("GET", "/queues"): Example(answer={"queues": [_QUEUE_LINE], "total": 1, "next": None}),
     ("GET", f"{_QUEUE}/jobs"): Example(query="state=dead&values=json", answer={"jobs": [_JOB], "next": None}),
+    ("GET", f"{_QUEUE}/jobs/{{job}}"): Example(query="values=json", answer=_JOB),
+    ("GET", f"{_QUEUE}/history"): Example(
+        answer={"start_ms": 1767225600000, "interval_ms": 60000, "done": [120, 95], "failed": [0, 2]}
+    ),
     ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["dead"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/take"): Example(query="timeout_ms=30000&values=json", answer={"jobs": [_TAKEN]}),

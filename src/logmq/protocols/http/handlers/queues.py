@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
+from logmq.limits import JOBS_LISTED_MAX, JOBS_SEARCHED_MAX, QUEUE_HISTORY_INTERVAL_MS
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import HttpContext, context_of
@@ -21,12 +22,15 @@ from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opened, opening
 from logmq.wire.http.queues import (
     CountersAnswer,
+    HistoryAnswer,
     JobAnswer,
     JobCount,
     JobPage,
+    JobQuery,
     JobsQuery,
     JobsToCancel,
     JobsToRetry,
+    PriorityCount,
     QueueAnswer,
     QueueLine,
     QueuePage,
@@ -105,6 +109,26 @@ async def delete_idle_queue(context: HttpContext, group: str, topic: str) -> Non
     await context.broker.queues.delete(group, topic)
 
 
+async def pause_queue(request: Request) -> Response:
+    """Stop handing out a queue's jobs, also after a restart. Running jobs go on. A missing queue is created."""
+    context, queue = context_of(request), queue_of(request)
+    async with opening(context.broker, context.security, session_of(request), *queue):
+        await context.broker.queues.set_paused(*queue, is_paused=True)
+    return Response(status_code=204)
+
+
+async def resume_queue(request: Request) -> Response:
+    """Hand out the jobs of a paused queue again."""
+    await context_of(request).broker.queues.set_paused(*queue_of(request), is_paused=False)
+    return Response(status_code=204)
+
+
+async def describe_history(request: Request) -> Response:
+    """Count the attempts that were done and that failed in each minute."""
+    history = await context_of(request).broker.queues.history(*queue_of(request))
+    return answer_json(HistoryAnswer(history.start_ms, QUEUE_HISTORY_INTERVAL_MS, history.done, history.failed))
+
+
 def _line_fields(report: QueueReport) -> dict[str, Any]:
     fields = {name: getattr(report, name) for name in QueueLine.__struct_fields__ if name != "worker_count"}
     return {**fields, "worker_count": len(report.workers)}
@@ -117,6 +141,7 @@ def _answer(report: QueueReport) -> QueueAnswer:
         workers=[WorkerAnswer(one.name, one.running, one.since_ms) for one in report.workers],
         counters=CountersAnswer(*[getattr(report.counters, name) for name in CountersAnswer.__struct_fields__]),
         version=report.version,
+        priorities=[PriorityCount(priority, count) for priority, count in report.priorities.items()],
     )
 
 
@@ -128,11 +153,48 @@ async def list_jobs(request: Request) -> Response:
     query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
     view = view_of(query, query.values)
     after = _job_id(query.after, "after") if query.after else None
-    jobs = await queues.jobs(*queue, query.state, after, query.limit)
-    has_more = bool(jobs and await queues.jobs(*queue, query.state, jobs[-1].id, 1))
+    if query.search:
+        jobs, last = await _search(request, query, after)
+    else:
+        jobs = await queues.jobs(*queue, query.state, after, query.limit)
+        last = jobs[-1].id if jobs else None
+    has_more = last is not None and await queues.jobs(*queue, query.state, last, 1)
     records = await _records(context_of(request), queue[1], jobs, view)
     answers = [_job_answer(job, records.get(job.id)) for job in jobs]
-    return answer_json(JobPage(answers, answers[-1].id if has_more else None))
+    return answer_json(JobPage(answers, str(last) if has_more else None))
+
+
+async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tuple[list[JobReport], JobId | None]:
+    """The next jobs that match, and the last job that was examined; None if there are no more."""
+    queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
+    for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
+        jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
+        for job in jobs:
+            if any(needle in text.casefold() for text in _texts_of(job)):
+                found.append(job)
+                if len(found) == query.limit:
+                    return found, job.id
+        after = jobs[-1].id if jobs else None
+        if found or after is None:
+            break
+    return found, after
+
+
+def _texts_of(job: JobReport) -> list[str]:
+    texts = [str(job.id), job.error]
+    if (record := job.record) is not None:
+        texts += [name for name, _ in record.headers]
+        parts = [record.key, record.value, *[value for _, value in record.headers]]
+        texts += [part.decode(errors="replace") for part in parts if part]
+    return texts
+
+
+async def describe_job(request: Request) -> Response:
+    """Describe one job by its id or a receipt. It is `finished` if it was done, cancelled, skipped or discarded."""
+    query, context, (group, topic) = query_of(request, JobQuery), context_of(request), queue_of(request)
+    job = await context.broker.queues.job(group, topic, _job_id(request.path_params["job"], "job"))
+    records = await _records(context, topic, [job], view_of(query, query.values))
+    return answer_json(_job_answer(job, records.get(job.id)))
 
 
 async def _records(
@@ -150,7 +212,7 @@ async def _records(
 def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     return JobAnswer(
         str(job.id),
-        job.state,
+        "finished" if job.state is None else job.state.value,
         job.attempts,
         job.time_ms,
         job.error or None,

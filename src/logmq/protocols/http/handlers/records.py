@@ -88,7 +88,7 @@ async def produce_records(request: Request) -> Response:
         )
     if kind != JSON and kind not in _LINES:
         return await _produce_value(request, query, kind)
-    for name in ("key", "timestamp_ms", "delay_ms", "due_ms", "dedup_id"):
+    for name in ("key", "timestamp_ms", "delay_ms", "due_ms", "dedup_id", "priority"):
         if getattr(query, name) is not None:
             raise InvalidInput("with a JSON body, set this in the record instead of in the URL", name)
     if kind in _LINES:
@@ -125,8 +125,8 @@ def _contents_in(body: bytes) -> tuple[list[Content], FieldNames]:
 
 def _has_fields(given: NewRecord) -> bool:
     others = (given.headers, given.partition, given.timestamp_ms, given.base64)
-    job_fields = (given.delay_ms, given.due_ms, given.dedup_id)
-    return given.value is not NO_TEXT or given.key is not NO_TEXT or others + job_fields != (None,) * 7
+    job_fields = (given.delay_ms, given.due_ms, given.dedup_id, given.priority)
+    return given.value is not NO_TEXT or given.key is not NO_TEXT or others + job_fields != (None,) * 8
 
 
 async def _produce_value(request: Request, query: ProduceQuery, kind: str) -> Response:
@@ -140,7 +140,7 @@ async def _produce_value(request: Request, query: ProduceQuery, kind: str) -> Re
     content = Content(
         body,
         None if query.key is None else query.key.encode(),
-        (*headers, *job_headers(query.delay_ms, query.due_ms, query.dedup_id)),
+        (*headers, *job_headers(query)),
         timestamp_ms=query.timestamp_ms,
     )
     placed = await produce_contents(

@@ -171,6 +171,11 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_queue_problems": Family(
         "gauge", "Problems that the queue reports, such as dead letters that cannot be stored", _QUEUE
     ),
+    "logmq_queue_paused": Family("gauge", "1 while the queue is paused, otherwise 0", _QUEUE),
+    "logmq_queue_rate_limit": Family("gauge", "Jobs that may start per second; absent without a limit", _QUEUE),
+    "logmq_queue_priority_jobs": Family(
+        "gauge", "Ready jobs with a priority above 0 (high) or below (low); absent without any", (*_QUEUE, "priority")
+    ),
     "logmq_queue_jobs_taken_total": Family("counter", "Jobs handed out to workers, counting every attempt", _QUEUE),
     "logmq_queue_jobs_done_total": Family("counter", "Jobs that workers have finished", _QUEUE),
     "logmq_queue_retries_total": Family("counter", "Failed attempts after which the job was scheduled again", _QUEUE),

@@ -16,6 +16,9 @@ _JOBS = "logmq_queue_jobs"
 _AGE = "logmq_queue_oldest_ready_age_seconds"
 _WORKERS = "logmq_queue_workers"
 _PROBLEMS = "logmq_queue_problems"
+_PAUSED = "logmq_queue_paused"
+_RATE_LIMIT = "logmq_queue_rate_limit"
+_BY_PRIORITY = "logmq_queue_priority_jobs"
 _DURATIONS = "logmq_queue_attempt_seconds"
 _COUNTERS = {
     "logmq_queue_jobs_taken_total": "taken",
@@ -32,7 +35,8 @@ _COUNTERS = {
 
 async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
     """The metrics of the queues that this broker coordinates."""
-    lines = Lines(_JOBS, _AGE, _WORKERS, _PROBLEMS, *_COUNTERS, _DURATIONS, open_metrics=open_metrics)
+    gauges = _JOBS, _AGE, _WORKERS, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY
+    lines = Lines(*gauges, *_COUNTERS, _DURATIONS, open_metrics=open_metrics)
     reports = await context.broker.queues.reports_here() if len(context.broker.queue_registry) else []
     now_ms = context.clock.now_ms()
     async for report in in_turns(reports, _SLICE_COUNT):
@@ -47,10 +51,16 @@ def _add_queue(lines: Lines, report: QueueReport, now_ms: int) -> None:
         _AGE: 0 if report.oldest_ready_ms is None else max(0, now_ms - report.oldest_ready_ms) / 1000,
         _WORKERS: len(report.workers),
         _PROBLEMS: len(report.problems),
+        _PAUSED: int(report.paused),
+        **({} if report.rate_limit is None else {_RATE_LIMIT: report.rate_limit}),
         **{name: getattr(report.counters, field) for name, field in _COUNTERS.items()},
     }
     for name, value in values.items():
         lines.of(name).append(f"{name}{{{labels}}} {value}\n")
+    if report.priorities:
+        high = sum([count for priority, count in report.priorities.items() if priority > 0])
+        for level, count in (("high", high), ("low", sum(report.priorities.values()) - high)):
+            lines.of(_BY_PRIORITY).append(f'{_BY_PRIORITY}{{{labels},priority="{level}"}} {count}\n')
     if any(report.counters.running_counts):  # the histogram would double the series of an unused queue
         counts, durations = list(accumulate(report.counters.running_counts)), lines.of(_DURATIONS)
         for bound, count in zip((*JOB_BUCKETS_S, "+Inf"), counts, strict=True):

@@ -22,8 +22,8 @@ from msgspec import Raw
 from logmq.broker.producing.contents import Content, Headers
 from logmq.errors import InvalidJobHeader
 from logmq.protocols.http.problems import InvalidInput
-from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, with_due_time
-from logmq.wire.http.producing import NO_TEXT, Header, NewRecord
+from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, PRIORITY, with_due_time
+from logmq.wire.http.producing import NO_TEXT, Header, NewRecord, ProduceQuery
 from logmq.wire.http.records import Base64
 
 FieldNames: TypeAlias = Callable[[int], str]
@@ -74,8 +74,8 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
         for record in records:
             key, headers, partition, timestamp_ms = record.key, record.headers, record.partition, record.timestamp_ms
             pairs = _headers_of(headers) if headers else ()
-            if record.delay_ms is not None or record.due_ms is not None or record.dedup_id is not None:
-                pairs += job_headers(record.delay_ms, record.due_ms, record.dedup_id)
+            if record.delay_ms is not None or record.due_ms is not None or record.dedup_id or record.priority:
+                pairs += job_headers(record)
             contents.append(
                 Content(
                     _bytes_of(record.value, "value") if record.base64 is None else _only_base64(record),
@@ -90,13 +90,14 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
     return contents
 
 
-def job_headers(delay_ms: int | None, due_ms: int | None, dedup_id: str | None) -> Headers:
-    """The headers that these fields of a record stand for. Raises: InvalidInput."""
+def job_headers(given: NewRecord | ProduceQuery) -> Headers:
+    """The headers that the fields for queues stand for. Raises: InvalidInput."""
     headers: Headers = ()
     for field, name, text in (
-        ("delay_ms", DELAY, None if delay_ms is None else f"{delay_ms}ms"),
-        ("due_ms", DUE, None if due_ms is None else str(due_ms)),
-        ("dedup_id", DEDUP_ID, dedup_id),
+        ("delay_ms", DELAY, None if given.delay_ms is None else f"{given.delay_ms}ms"),
+        ("due_ms", DUE, None if given.due_ms is None else str(given.due_ms)),
+        ("dedup_id", DEDUP_ID, given.dedup_id),
+        ("priority", PRIORITY, str(given.priority) if given.priority else None),
     ):
         if text is not None:
             headers += ((name, text.encode()),)
@@ -150,7 +151,7 @@ def _header_value(value: str | Base64 | None) -> bytes | None:
     return None if value is None else value.base64
 
 
-_NAMES = ("value", "key", "headers", "partition", "timestamp_ms", "delay_ms", "due_ms", "dedup_id")
+_NAMES = ("value", "key", "headers", "partition", "timestamp_ms", "delay_ms", "due_ms", "dedup_id", "priority")
 _UNKNOWN_FIELD = "Object contains unknown field"
 _NO_OBJECT = "Expected `object`"
 _PLACE = re.compile(r"(records\[\d+\]\.?)?([^.\[]*)")

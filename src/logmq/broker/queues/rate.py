@@ -1,0 +1,30 @@
+"""The limit on the jobs that a queue starts per second (`queue.rate.limit`): a token bucket that reads no clock."""
+
+from __future__ import annotations
+
+_BURST_S = 0.05
+"""The bucket holds the tokens of this time, or one if that is more. That makes up for late timers and workers."""
+_ROUNDING = 1e-6
+
+
+class StartRate:
+    """Spreads the starts of jobs evenly over time."""
+
+    def __init__(self, per_second: float, now_s: float) -> None:
+        self.per_second = per_second
+        self._tokens = self._tokens_max = max(1.0, per_second * _BURST_S)
+        self._updated_s = now_s
+
+    def allowed(self, now_s: float) -> int:
+        """How many jobs may start now."""
+        self._tokens = min(self._tokens_max, self._tokens + (now_s - self._updated_s) * self.per_second)
+        self._updated_s = now_s
+        return int(self._tokens + _ROUNDING)
+
+    def spend(self, count: int) -> None:
+        """Note that so many of the allowed jobs have started."""
+        self._tokens -= count
+
+    def wait_s(self) -> float:
+        """The time from the last call of `allowed` until a job may start."""
+        return max(0.0, 1 - self._tokens) / self.per_second

@@ -1,0 +1,243 @@
+"""Ready jobs start in the order of their priorities."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+
+import pytest
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_both_engines, on_one_broker
+
+from logmq.broker.producing.contents import Content
+from logmq.broker.queues import intake, lookahead, state_log
+from logmq.broker.queues.job_list import NEVER, JobList
+from logmq.broker.queues.state import PartitionState
+from logmq.errors import InvalidJobHeader
+from logmq.model import TopicPartition
+from logmq.records import batches
+from logmq.records.batches import HEADER_SIZE, Compression
+from logmq.records.compression import compress
+from logmq.records.job_headers import PRIORITY, read_job_headers
+from logmq.records.records import BatchRecord, encode
+from logmq.storage.engine import Append
+from logmq.wire.jobs import JobId, JobState, Outcome, TakeRequest
+
+USUAL = b"usual".ljust(600)
+
+
+def ranked(value: bytes, priority: int, key: bytes | None = None) -> Content:
+    return Content(value, key, ((PRIORITY, b"%d" % priority),) if priority else ())
+
+
+def jobs_of(rig: Rig) -> PartitionState:
+    return rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0]
+
+
+@pytest.fixture
+def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A queue keeps about 20 ready jobs, and reads one batch at a time."""
+    for name, value in ("QUEUE_READ_AHEAD_COUNT", 20), ("_READ_AHEAD_MIN", 20), ("READ_SIZE", 1):
+        monkeypatch.setattr(intake, name, value)
+    monkeypatch.setattr(lookahead, "READ_SIZE", 1)
+
+
+async def send_backlog(rig: Rig) -> None:
+    """Ten batches, each of which is longer than the shortest read."""
+    for _ in range(10):
+        await rig.send(*[USUAL] * 30)
+
+
+@pytest.mark.parametrize(("text", "priority"), [(b"100", 100), (b"-100", -100), (b"+7", 7), (b"0", 0)])
+def test_the_header_is_a_whole_number(text: bytes, priority: int) -> None:
+    assert read_job_headers([(PRIORITY, text)], 0) == (None, None, priority)
+
+
+@pytest.mark.parametrize("texts", [[b"101"], [b"-101"], [b"1.0"], [b"high"], [b" 1"], [b"1\n"], [None], [b"1", b"1"]])
+def test_a_malformed_or_repeated_header_is_refused(texts: list[bytes | None]) -> None:
+    with pytest.raises(InvalidJobHeader, match=PRIORITY):
+        read_job_headers([(PRIORITY, text) for text in texts], 0)
+
+
+@on_both_engines
+async def test_higher_priorities_start_first_across_partitions(rig: Rig) -> None:
+    await rig.create(partitions=2)
+    await rig.send(ranked(b"low", -1), b"usual 1", ranked(b"high", 5), b"usual 2")
+    await rig.send(ranked(b"lowest", -100), ranked(b"highest", 100), ranked(b"higher", 6), partition=1)
+    assert (await rig.values(2), await rig.values(1)) == ([b"highest", b"higher"], [b"high"])
+    assert (await rig.report()).priorities == {-1: 1, -100: 1}
+    assert await rig.values() == [b"usual 1", b"usual 2", b"low", b"lowest"]
+
+
+@on_one_broker
+async def test_the_first_urgent_job_of_an_idle_queue_starts_next(rig: Rig) -> None:
+    await rig.create()
+    await rig.send(b"a", b"b")
+    assert await rig.values(1) == [b"a"]
+    await asyncio.sleep(5)
+    await rig.send(b"c")
+    await rig.send(b"urgent", priority=1)
+    assert await rig.values(1) == [b"urgent"]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@pytest.mark.parametrize("is_compressed", [False, True])
+@on_both_engines
+async def test_an_urgent_job_behind_an_unread_backlog_starts_next(rig: Rig, is_compressed: bool) -> None:
+    await rig.create()
+    await send_backlog(rig)
+    assert await rig.values(1) == [USUAL]
+    batch = encode([BatchRecord(0, rig.clock.now_ms(), None, b"urgent" * 50, ((PRIORITY, b"1"),))])
+    if is_compressed:
+        header = batches.header_at(batch, 0)
+        header = header._replace(attributes=header.attributes | Compression.GZIP)
+        batch = batches.with_body(header, compress(Compression.GZIP, batch[HEADER_SIZE:]))
+        assert PRIORITY.encode() not in batch
+    await rig.broker.records.append([Append(TopicPartition(TOPIC, 0), batch, (0,), (0,), 1, rig.clock.now_ms())])
+    assert await rig.values(2) == [b"urgent" * 50, USUAL]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_usual_job_behind_a_backlog_of_low_priority_starts_next(rig: Rig) -> None:
+    await rig.create()
+    for _ in range(5):
+        await rig.send(*[USUAL] * 30, priority=-1)
+    await rig.send(b"usual")
+    assert await rig.values(1) == [b"usual"]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_backlog_without_priorities_stays_on_disk_and_is_searched_once(rig: Rig) -> None:
+    await rig.create()
+    await send_backlog(rig)
+    await rig.take()
+    await rig.restart()
+    await rig.report()
+    jobs = jobs_of(rig)
+    assert (type(jobs.ready), jobs.cursor < 100, jobs.searched) == (JobList, True, 300)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_workers_do_not_wait_long_for_the_search(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Once their time is up, each request searches one more chunk, so the urgent job is still found early."""
+    monkeypatch.setattr(intake, "QUEUE_CATCH_UP_S", 0)
+    await rig.create()
+    await send_backlog(rig)
+    await rig.send(b"urgent", priority=1)
+    count = 0
+    while await rig.values(1) != [b"urgent"]:
+        count += 1
+        await asyncio.sleep(0.1)
+    assert 1 < count < 15
+
+
+@on_both_engines
+async def test_order_within_a_key_wins(rig: Rig) -> None:
+    await rig.create()
+    await rig.configure(queue_key_order=True)
+    await rig.send(ranked(b"a1", -5, b"a"), ranked(b"a2", 50, b"a"), ranked(b"b1", 0, b"b"), ranked(b"b2", 0, b"b"))
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.report()
+    await rig.restart()
+    b1, a1 = await rig.take(9)
+    assert (b1.value, a1.value) == (b"b1", b"a1")
+    await rig.ack(b1, a1)
+    assert await rig.values() == [b"a2", b"b2"]
+
+
+@on_one_broker
+async def test_a_kafka_consumer_gets_each_partition_once_and_nothing_out_of_turn(rig: Rig) -> None:
+    await rig.create(partitions=2)
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(ranked(b"9", 9), ranked(b"5", 5), ranked(b"9", 9))
+    await rig.send(ranked(b"1", 1), partition=1)
+    request = TakeRequest({TOPIC: [0, 1]}, "member", 10, is_kafka=True)
+    fetches = [await rig.broker.queues.take(GROUP, request) for _ in range(2)]
+    assert [[one.values() for one in taken] for taken in fetches] == [[[b"9", b"9"]], [[b"5"], [b"1"]]]
+
+
+class Model:
+    """Does random things to a queue, and knows which jobs should start next."""
+
+    def __init__(self, rig: Rig, random: Random) -> None:
+        self.rig, self.random = rig, random
+        self.priorities: dict[int, int] = {}
+        self.ready: set[int] = set()
+        self.parked: set[int] = set()
+        """Delayed or dead."""
+        self.running: list[Job] = []
+
+    async def send(self) -> None:
+        priorities = [self.random.choice([-2, -1, 0, 0, 1, 2]) for _ in range(self.random.randint(1, 8))]
+        first = await self.rig.send(*[ranked(b"job", priority) for priority in priorities])
+        self.priorities.update(enumerate(priorities, first))
+        self.ready.update(range(first, first + len(priorities)))
+
+    async def take(self) -> None:
+        jobs = await self.rig.take(self.random.randint(1, 4), lock_ms=3_600_000)
+        expected = sorted(self.ready, key=lambda offset: (-self.priorities[offset], offset))
+        assert [job.id.offset for job in jobs] == expected[: max(1, len(jobs))]
+        self.ready.difference_update(expected[: len(jobs)])
+        self.running += jobs
+
+    async def acknowledge(self) -> None:
+        if self.running:
+            job = self.running.pop(self.random.randrange(len(self.running)))
+            outcome = self.random.choice([Outcome.DONE, Outcome.RETURN, Outcome.RETRY, Outcome.REJECT])
+            await self.rig.ack(job, outcome=outcome, duration_ms=3_600_000 if outcome is Outcome.RETRY else None)
+            {Outcome.DONE: set(), Outcome.RETURN: self.ready}.get(outcome, self.parked).add(job.id.offset)
+
+    async def retry(self) -> None:
+        assert await self.rig.broker.queues.retry(GROUP, TOPIC, None) == len(self.parked)
+        self.ready, self.parked = self.ready | self.parked, set()
+
+    async def cancel(self) -> None:
+        if offsets := sorted(self.ready | self.parked):
+            offset = self.random.choice(offsets)
+            await self.rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset)])
+            self.ready.discard(offset)
+            self.parked.discard(offset)
+
+    async def purge(self) -> None:
+        queues = self.rig.broker.queues
+        await queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED])
+        self.ready, self.parked = set(), {job.id.offset for job in await queues.jobs(GROUP, TOPIC, JobState.DEAD)}
+
+    async def restart(self) -> None:
+        await self.rig.restart()
+
+    async def check(self) -> None:
+        listed = await self.rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY, count_max=1000)
+        assert [job.id.offset for job in listed] == sorted(self.ready)
+        jobs, unfinished = jobs_of(self.rig), {*self.ready, *self.parked, *[job.id.offset for job in self.running]}
+        assert jobs.ready.offsets_in(0, NEVER, 3) == sorted(self.ready)[:3]
+        kept = jobs.priorities.offsets_in(0, NEVER) + jobs.dead_priorities.offsets_in(0, NEVER)
+        assert sorted(kept) == sorted(filter(self.priorities.get, unfinished))
+
+
+@pytest.mark.parametrize("uses_snapshots", [False, True])
+@on_one_broker
+async def test_a_job_keeps_its_priority_until_it_is_finished_and_no_longer(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, uses_snapshots: bool
+) -> None:
+    if uses_snapshots:
+        monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    model = Model(rig, random := Random(7))
+    steps = [model.send, model.take, model.acknowledge, model.retry, model.cancel, model.purge, model.restart]
+    for step in random.choices(steps, [4, 6, 12, 1, 1, 0.5, 1], k=300):
+        await step()
+        await model.check()
+
+
+@on_one_broker
+async def test_messages_that_are_read_again_have_their_priorities(rig: Rig) -> None:
+    await rig.create()
+    await rig.send(ranked(b"low", -1), ranked(b"dead", 2), ranked(b"high", 1))
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await rig.broker.queues.seek(GROUP, TOPIC, {0: 0})
+    assert await rig.values() == [b"dead", b"high", b"low"]
+    assert (jobs_of(rig).priorities.count, jobs_of(rig).dead_priorities.count) == (3, 0)

@@ -56,12 +56,21 @@ async def test_a_rule_comes_and_goes(root: AdminSession, version: int) -> None:
     assert await describe(root, version) == ["2 orders 3 User:bob 4"]
 
 
+async def test_rules_for_subjects_are_neither_shown_nor_deleted(root: AdminSession) -> None:
+    """Kafka's clients do not know their type."""
+    await root.allow("allow bob read subject:orders-value")
+    assert await describe(root) == []
+    await root.ask("delete_acls", 3, filters=(NO_FILTER,))
+    assert parse_rule("allow bob read subject:orders-value") in root.context.security.rules.matching()
+
+
 @pytest.mark.parametrize(
     "wrong",
     [
         {"resource_type": 0},
         {"resource_type": 1},
         {"resource_type": 6},
+        {"resource_type": 100},
         {"resource_name": ""},
         {"resource_name": "or*"},
         {"resource_name": "*", "resource_pattern_type": 4},

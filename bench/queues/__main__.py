@@ -12,7 +12,7 @@ from typing import Any
 
 from bench import machine
 from bench.kafka.brokers import APACHE, OWN, ApacheKafka, Broker, LogMQ
-from bench.queues import sharing, waiting
+from bench.queues import priorities, sharing, waiting
 from bench.queues.workers import LogMQJobs, NatsJobs, RabbitJobs, RedisJobs, jobs_per_second
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -74,7 +74,22 @@ def delayed(options: argparse.Namespace) -> dict[str, Any]:
     return figures
 
 
-PARTS = {"single": single_jobs, "share": share_consumers, "latency": latency, "delayed": delayed}
+def with_priorities(options: argparse.Namespace) -> dict[str, Any]:
+    figures: dict[str, Any] = {}
+    for name, measure in (("urgent", priorities.urgent_job), ("mixed", priorities.mixed_jobs)):
+        with tempfile.TemporaryDirectory(dir=options.directory) as path:
+            figures[name] = measure(Path(path), options.priority_jobs)
+    mixed, millions = figures["mixed"], options.priority_jobs / 1e6
+    return {**figures, "goal_met": mixed["peak_memory_mb"] < 150 * millions and mixed["longest_wait_ms"] <= 100}
+
+
+PARTS = {
+    "single": single_jobs,
+    "share": share_consumers,
+    "latency": latency,
+    "delayed": delayed,
+    "priorities": with_priorities,
+}
 
 
 def main() -> int:
@@ -84,6 +99,7 @@ def main() -> int:
     parser.add_argument("--peers", nargs="+", choices=CONTENDERS, default=list(CONTENDERS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--millions", nargs="+", type=int, default=[1, 10], help="how many delayed jobs")
+    parser.add_argument("--priority-jobs", type=int, default=1_000_000, help="how many jobs wait, for priorities")
     parser.add_argument("--share-jobs", type=int, default=2_000_000, help="how many jobs share consumers find")
     parser.add_argument("--share-seconds", type=float, default=6, help="how long they are measured at most")
     parser.add_argument("--directory", type=Path, default=ROOT / "data", help="where all brokers keep their data")

@@ -1,4 +1,4 @@
-"""The result backend: results by key in a compacted topic, whose index makes a lookup independent of their number."""
+"""The result backend: Celery's results and chords on the shared `ResultStore`, and waiting for them."""
 
 from __future__ import annotations
 
@@ -21,50 +21,22 @@ import logmq
 import logmq.celery.worker
 from logmq.celery.chords import Chord
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once, kombu_error, translating_errors
-from logmq.celery.namespace import Namespace, Url, end_offsets
 from logmq.celery.publishing import deduplicating
 from logmq.celery.revocations import end_revocation
 from logmq.celery.waiting import Arrivals, ResultWatcher
-from logmq.config.quantities import parse_duration
 from logmq.log_relay import logger
+from logmq.results.namespace import Namespace, Url, end_offsets
+from logmq.results.store import ResultStore
 
 T = TypeVar("T")
 
 _log = logger(__name__)
 
-_EXPIRES = "expires"
-"""The header with the time at which a result expires, in milliseconds since 1970."""
 _CHORD_PARTITION_COUNT = 4
 _CHORD_LIFETIME_S = 7 * 86_400
 """How long a chord may take at least; longer if results are kept longer."""
 
 Meta = dict[str, Any]
-
-
-class _Retentions(dict[str, float]):
-    """For each topic, the seconds for which it is known to keep its records."""
-
-    def __init__(self, namespace: Namespace) -> None:
-        self._namespace = namespace
-
-    def topic(self, kind: str, lifetime_s: float) -> logmq.Topic[bytes]:
-        """A topic that exists and keeps its records for that long. Its retention is never shortened."""
-        topic = self._namespace.topic(kind)
-        if self.get(kind, 0) < lifetime_s or self._namespace.is_check_due(kind):
-            wanted = "none" if lifetime_s == math.inf else f"{math.ceil(lifetime_s)}s"
-            retention = str(self.describe(kind, wanted).settings["retention.ms"])
-            if retention != "none" and parse_duration(retention) < lifetime_s * 1000:
-                self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
-                self.describe(kind)  # the namespace keeps the settings that it last saw
-            self[kind] = max(lifetime_s, self.get(kind, 0))
-        return topic
-
-    def describe(self, kind: str, retention: str = "1h") -> logmq.TopicInfo:
-        """Describe a topic, after creating it if it is missing."""
-        topic = self._namespace.topic(kind)
-        if kind == "chord-parts":
-            return self._namespace.ensure_topic(topic, {"retention.ms": retention}, _CHORD_PARTITION_COUNT)
-        return self._namespace.ensure_topic(topic, {"retention.ms": retention, "cleanup.policy": "compact,delete"})
 
 
 class Backend(KeyValueStoreBackend):
@@ -82,6 +54,10 @@ class Backend(KeyValueStoreBackend):
     @property
     def _namespace(self) -> Namespace:
         return Namespace.of(self._url, self._options)
+
+    @property
+    def _results(self) -> ResultStore:
+        return self._namespace.shared(ResultStore)
 
     @property
     def _lifetime_s(self) -> float:
@@ -112,10 +88,7 @@ class Backend(KeyValueStoreBackend):
     @translating_errors
     def set(self, key: bytes, value: bytes | str | None) -> None:
         """Store a value durably, for `result_expires`."""
-        lifetime_s = self._lifetime_s
-        topic = self._namespace.shared(_Retentions).topic("results", lifetime_s)
-        headers = None if lifetime_s == math.inf else {_EXPIRES: str(round((time.time() + lifetime_s) * 1000))}
-        topic.send(value if value is None else ensure_bytes(value), key=key, headers=headers)
+        self._results.set(key, value if value is None else ensure_bytes(value), self._lifetime_s)
 
     def delete(self, key: bytes) -> None:
         """Remove a key."""
@@ -129,13 +102,7 @@ class Backend(KeyValueStoreBackend):
 
     @translating_errors
     def _look_up(self, key: bytes) -> logmq.Record[bytes] | None:
-        try:
-            record = self._namespace.topic("results").get(key)
-        except logmq.UnknownTopic:
-            return None
-        if record is None or float(record.headers.get(_EXPIRES) or math.inf) <= time.time() * 1000:
-            return None
-        return record
+        return self._results.get(key)
 
     # -- waiting -----------------------------------------------------------------------------------------------------
 
@@ -209,7 +176,7 @@ class Backend(KeyValueStoreBackend):
 
     @translating_errors
     def _end_offsets(self) -> dict[int, int]:
-        return end_offsets(self._namespace.shared(_Retentions).describe("results"))
+        return end_offsets(self._results.describe())
 
     # -- chords ------------------------------------------------------------------------------------------------------
 
@@ -258,8 +225,9 @@ class Backend(KeyValueStoreBackend):
             self.on_chord_part_return(request, states.SUCCESS, meta["result"])
 
     def _chord(self, group_id: str) -> Chord:
-        retentions, lifetime_s = self._namespace.shared(_Retentions), max(self._lifetime_s, _CHORD_LIFETIME_S)
-        state, parts = retentions.topic("chords", lifetime_s), retentions.topic("chord-parts", lifetime_s)
+        lifetime_s = max(self._lifetime_s, _CHORD_LIFETIME_S)
+        state = self._results.topic("chords", lifetime_s)
+        parts = self._results.topic("chord-parts", lifetime_s, log_partition_count=_CHORD_PARTITION_COUNT)
         return Chord(self.get_key_for_chord(group_id), self._namespace.log, state, parts)
 
     def _chord_results(self, group_id: str, entries: list[bytes]) -> list[Any]:

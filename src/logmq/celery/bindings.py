@@ -12,7 +12,7 @@ import re
 from typing import NamedTuple
 
 import logmq
-from logmq.celery.namespace import Namespace, end_offsets
+from logmq.results.namespace import Namespace, end_offsets
 
 TEMPORARY = ""
 """In place of a queue's name: all temporary queues of the exchange."""

@@ -25,9 +25,9 @@ from logmq.celery.errors import RETRY_PAUSE_S, TASK_PATIENCE_S, ConnectionFailed
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import has_expired, incoming, start_now
-from logmq.celery.namespace import CHECK_INTERVAL_S, Namespace
 from logmq.celery.revocations import Revocations, Verdict
 from logmq.log_relay import logger
+from logmq.results.namespace import CHECK_INTERVAL_S, Namespace
 
 _log = logger(__name__)
 

@@ -5,11 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 import logmq
-from logmq.celery.namespace import Namespace
 from logmq.config.groups import QUEUE_SETTINGS
+from logmq.results.namespace import QUEUE_TOPIC_SETTINGS, Namespace
 
-_TOPIC_SETTINGS = {"retention.ms": "1d"}
-"""This removes finished tasks only: retention waits for the queue."""
 _ATTEMPTS = 10_000
 """The highest limit there is. Celery counts retries itself, and expects a broker to deliver a task again at once."""
 _DEFAULT_ATTEMPTS = QUEUE_SETTINGS["share.delivery.count.limit"].default
@@ -46,7 +44,7 @@ class DurableQueues:
         if (info := self._info(name)) is None:
             self._configure_new_group(name)
         if info is None or name not in self._declared:
-            self._namespace.ensure_topic(self._namespace.topic("queue", name), _TOPIC_SETTINGS)
+            self._namespace.ensure_topic(self._namespace.topic("queue", name), QUEUE_TOPIC_SETTINGS)
         if info is None:
             self._queue(name).create()
         self._declared.add(name)

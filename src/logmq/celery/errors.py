@@ -13,6 +13,7 @@ from kombu.exceptions import OperationalError
 
 import logmq
 from logmq.celery.celery_state import is_in_task, is_terminating
+from logmq.results.namespace import hurry
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -21,7 +22,6 @@ RETRY_PAUSE_S = 1.0
 TASK_PATIENCE_S = 3600.0
 """How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
 _is_patient = ContextVar("logmq.celery.is_patient", default=False)
-_is_hurried = ContextVar("logmq.celery.is_hurried", default=False)
 
 
 class ConnectionFailed(OperationalError):
@@ -63,12 +63,12 @@ def waiting_out_outages() -> AbstractContextManager[None]:
 
 def failing_at_once() -> AbstractContextManager[None]:
     """Within this block, do not wait for a broker that cannot be reached, except on behalf of a task."""
-    return setting(_is_hurried, not _should_wait())
+    return setting(hurry, not _should_wait())
 
 
 def is_hurried() -> bool:
     """Whether `failing_at_once` applies."""
-    return _is_hurried.get()
+    return hurry.get()
 
 
 @contextmanager

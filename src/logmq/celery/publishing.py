@@ -16,10 +16,10 @@ from logmq.celery.errors import setting
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing
-from logmq.celery.namespace import Namespace
 from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
 from logmq.log_relay import logger
+from logmq.results.namespace import Namespace
 
 _log = logger(__name__)
 

@@ -21,7 +21,7 @@ import logmq
 from logmq.celery.bindings import matches
 from logmq.celery.following import Follower
 from logmq.celery.messages import has_expired, incoming
-from logmq.celery.namespace import Namespace, end_offsets
+from logmq.results.namespace import Namespace, end_offsets
 
 _OF_ONE_PROCESS = re.compile(r"@|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _READY_MAX = 1000

@@ -17,8 +17,8 @@ import logmq
 from logmq.celery.bindings import EXCHANGE_TYPES
 from logmq.celery.channel import Channel
 from logmq.celery.errors import ConnectionFailed, is_hurried, translating_errors
-from logmq.celery.namespace import Namespace, Url
 from logmq.celery.publishing import Publisher
+from logmq.results.namespace import Namespace, Url
 
 if find_spec("celery") is not None:  # kombu may be used without it
     import logmq.celery.sending

@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 import logmq
 from logmq.celery.following import Follower
-from logmq.celery.namespace import Namespace
+from logmq.results.namespace import Namespace
 
 Arrivals: TypeAlias = "Queue[logmq.Record[bytes] | Exception]"
 

@@ -11,7 +11,7 @@ from tests.faults.together.deployment import PASSWORD, PATIENCE_S, USER
 from tests.faults.together.stage import Stage, Steps, Workload
 from tests.integration.celery.project import Project
 
-from logmq.celery.namespace import Namespace, Url
+from logmq.results.namespace import Namespace, Url
 
 
 class CeleryTasks(Workload):

@@ -1,4 +1,4 @@
-"""What a URL stands for: a broker, and the prefix of all topics that Celery uses there.
+"""What a URL stands for: a broker, and the prefix of all topics that Celery or Django uses there.
 
 logmq://alice:secret@broker:8080/shop
 
@@ -10,6 +10,8 @@ shop.revoked               the ids of revoked tasks
 shop.results               results by task id
 shop.chords                the progress of chords
 shop.chord-parts           their finished parts
+
+Those are Celery's; `logmq/django/store.py` lists Django's.
 
 A process sets these up once. If the broker loses them, as in a restore, the process notices within a few seconds of use
 and sets them up again.
@@ -23,16 +25,20 @@ import re
 import threading
 import time
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import Any, NamedTuple, TypeVar
 
 import logmq
-from logmq.celery.errors import is_hurried
 
 T = TypeVar("T")
 
 TIMEOUT_S = 30.0
 CHECK_INTERVAL_S = 5.0
 """How often a process that uses the broker asks whether it has lost data."""
+QUEUE_TOPIC_SETTINGS = {"retention.ms": "1d"}
+"""This removes finished tasks only: retention waits for the queue."""
+hurry = ContextVar("logmq.results.hurry", default=False)
+"""While it is true, a namespace uses a client that does not wait for a broker that cannot be reached."""
 _URL = re.compile(r"(logmqs?)://(?:([^/?@:]*)(?::([^/?]*))?@)?([^/?@]*)(/[^?@]*)?(\?.*)?", re.DOTALL)
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,40}")
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
@@ -116,8 +122,8 @@ class Namespace:
 
     @property
     def log(self) -> logmq.Client:
-        """The client. It depends on `is_hurried`, so whatever a sender uses must not keep it, or one of its topics."""
-        return self._clients[is_hurried()]
+        """The client. It depends on `hurry`, so whatever a sender uses must not keep it, or one of its topics."""
+        return self._clients[hurry.get()]
 
     def shared(self, kind: Callable[[Namespace], T]) -> T:
         """The only instance of `kind` for this namespace."""
@@ -131,7 +137,7 @@ class Namespace:
     def topic(self, kind: str, name: str = "") -> logmq.Topic[bytes]:
         """The topic `<namespace>.<kind>.<name>`. A name that is not valid there is made so, and gets a hash."""
         full = f"{self.name}.{kind}.{name}" if name else f"{self.name}.{kind}"
-        if (topic := self._topics.get(key := (full, is_hurried()))) is None:
+        if (topic := self._topics.get(key := (full, hurry.get()))) is None:
             valid = _NOT_IN_TOPICS.sub("_", name)[:_PART_SIZE_MAX]
             digest = "" if valid == name else "-" + hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:16]
             topic = self._topics[key] = self.log.topic(f"{full.removesuffix(name)}{valid}{digest}")

@@ -1,0 +1,5 @@
+"""What the backends for Celery and for Django's tasks share. It imports neither of them.
+
+namespace.py    a URL, its client, and topics that are set up again after a loss of data
+store.py        results by key, which expire
+"""

@@ -1,0 +1,60 @@
+"""Results by key in a compacted topic, whose index makes a lookup independent of their number.
+
+A value is whatever its backend has encoded. Its header `expires` has the time after which it no longer counts, in
+milliseconds since 1970; retention removes it later.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+
+import logmq
+from logmq.config.quantities import parse_duration
+from logmq.results.namespace import Namespace
+
+RESULTS = "results"
+_EXPIRES = "expires"
+
+
+class ResultStore:
+    """The tables of a namespace. Get it from `Namespace.shared`. Thread-safe. All methods raise LogMQError."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+        self._retentions_s: dict[str, float] = {}
+        """For each kind of topic, the seconds for which it is known to keep its records."""
+
+    def set(self, key: bytes, value: bytes | None, lifetime_s: float, kind: str = RESULTS) -> None:
+        """Store a value durably, or remove the key with None. The lifetime may be infinite."""
+        headers = None if lifetime_s == math.inf else {_EXPIRES: str(round((time.time() + lifetime_s) * 1000))}
+        self.topic(kind, lifetime_s).send(value, key=key, headers=headers)
+
+    def get(self, key: bytes, kind: str = RESULTS) -> logmq.Record[bytes] | None:
+        """The newest record of a key, unless it has expired."""
+        try:
+            record = self._namespace.topic(kind).get(key)
+        except logmq.UnknownTopic:
+            return None
+        if record is None or float(record.headers.get(_EXPIRES) or math.inf) <= time.time() * 1000:
+            return None
+        return record
+
+    def topic(self, kind: str, lifetime_s: float, *, log_partition_count: int = 0) -> logmq.Topic[bytes]:
+        """A topic that exists and keeps its records for that long. Its retention is never shortened."""
+        topic = self._namespace.topic(kind)
+        if self._retentions_s.get(kind, 0) < lifetime_s or self._namespace.is_check_due(kind):
+            wanted = "none" if lifetime_s == math.inf else f"{math.ceil(lifetime_s)}s"
+            retention = str(self.describe(kind, wanted, log_partition_count).settings["retention.ms"])
+            if retention != "none" and parse_duration(retention) < lifetime_s * 1000:
+                self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
+                self.describe(kind, wanted, log_partition_count)  # the namespace keeps the settings that it last saw
+            self._retentions_s[kind] = max(lifetime_s, self._retentions_s.get(kind, 0))
+        return topic
+
+    def describe(self, kind: str = RESULTS, retention: str = "1h", log_partition_count: int = 0) -> logmq.TopicInfo:
+        """Describe a topic. A missing one is created: compacted, or with `log_partition_count` as an ordinary log."""
+        topic = self._namespace.topic(kind)
+        if log_partition_count:
+            return self._namespace.ensure_topic(topic, {"retention.ms": retention}, log_partition_count)
+        return self._namespace.ensure_topic(topic, {"retention.ms": retention, "cleanup.policy": "compact,delete"})

@@ -15,6 +15,8 @@ from typing import Any
 import kombu
 from kombu.utils import json
 
+from logmq.limits import JOB_PRIORITY_MAX
+
 _ENVELOPE = "celery"
 _TRANSIENT = 1
 _DELAY_MAX = timedelta(days=36_500)
@@ -50,6 +52,14 @@ class Outgoing:
         """The time until the ETA of a task. Unlike a due time, it does not depend on the broker's clock."""
         delay = _time_to_eta(self.envelope["headers"])
         return min(delay, _DELAY_MAX) if delay > timedelta(0) else None
+
+
+def priority_of(properties: Mapping[str, Any]) -> int:
+    """The priority of a message's job: higher comes first, as in AMQP. One that is not a number is ignored."""
+    try:
+        return max(-JOB_PRIORITY_MAX, min(int(properties.get("priority") or 0), JOB_PRIORITY_MAX))
+    except (TypeError, ValueError, OverflowError):
+        return 0
 
 
 def _time_to_eta(headers: Mapping[str, Any]) -> timedelta:

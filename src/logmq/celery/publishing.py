@@ -15,7 +15,7 @@ from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import setting
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
-from logmq.celery.messages import Outgoing
+from logmq.celery.messages import Outgoing, priority_of
 from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
 from logmq.log_relay import logger
@@ -76,8 +76,11 @@ class Publisher:
             routes = [self._route_by_name(routing_key)]
         if not routes and message.is_task:
             _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
+        delay, dedup_id, priority = message.delay, _dedup_id(message), priority_of(message.envelope["properties"])
         for topic, key in routes:
-            topic.send(message.body, key=key, headers=headers, delay=message.delay, dedup_id=_dedup_id(message))
+            topic.send(
+                message.body, key=key, headers=headers, delay=delay, dedup_id=dedup_id, priority=priority or None
+            )
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""

@@ -170,6 +170,24 @@ def test_prefetch_limits_what_a_consumer_holds(url: str) -> None:
         assert found == {1: True, 2: True, 3: True, 4: False}
 
 
+@pytest.mark.parametrize("prefetch_count", [1, 10])
+def test_higher_priorities_are_delivered_first(url: str, prefetch_count: int) -> None:
+    """Also among those that are taken together. AMQP allows more than LogMQ's limit, and kombu allows anything."""
+    with Project(url) as project, Connection(url) as connection:
+        for priority in (None, -1, 9, "high", 100, 255, 1):
+            project.task("add").apply_async((priority, 0), priority=priority)
+        received = []
+        with connection.Consumer(Queue("celery"), on_message=received.append, prefetch_count=prefetch_count):
+            for _ in range(7):
+                count = len(received)
+                connection.drain_events(timeout=30)
+                for message in received[count:]:
+                    message.ack()
+                if len(received) == 7:
+                    break
+    assert [message.payload[0][0] for message in received] == [100, 255, 9, 1, None, "high", -1]
+
+
 def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:
     """It removes delayed tasks, too."""
     with Project(url) as project:

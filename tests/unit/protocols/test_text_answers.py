@@ -36,6 +36,7 @@ _ELSEWHERE = (
     "logmq.embedded.",
     "logmq.cli.",
     "logmq.client.",
+    "logmq.django.",
     "logmq.load.",
     "logmq.storage.",
     "logmq.broker.streams.",

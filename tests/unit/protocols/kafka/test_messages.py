@@ -25,6 +25,7 @@ _ELSEWHERE = (
     "logmq.embedded.",
     "logmq.cli.",
     "logmq.client.",
+    "logmq.django.",
     "logmq.load.",
     "logmq.storage.",
     "logmq.protocols.text.",

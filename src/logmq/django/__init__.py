@@ -1,0 +1,27 @@
+"""A backend for Django's tasks framework, which needs Django 6.0 or newer. docs/django.md is the manual.
+
+backend.py       `TaskBackend`: enqueues tasks and looks up their results
+options.py       its `OPTIONS`
+messages.py      the JSON of a task and of its result
+store.py         the topics that hold them
+attempt.py       one attempt at a task, in the worker
+management/      the command `logmq_worker`
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from logmq.django.backend import TaskBackend
+
+__all__ = ["TaskBackend"]
+
+
+def __getattr__(name: str) -> object:
+    """Import the backend on first use, so that this package can be imported without Django."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from logmq.django.backend import TaskBackend  # noqa: PLC0415
+
+    return TaskBackend

@@ -1,0 +1,200 @@
+"""One attempt at a task, in the worker: calls it, stores its result, and sends Django's signals.
+
+The result is stored before the job is acknowledged. A worker that dies in between leaves a job whose result is
+SUCCESSFUL, which is then not run again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from django.conf import settings
+from django.db import close_old_connections, connections, reset_queries
+from django.tasks import Task, TaskContext
+from django.tasks.signals import task_finished, task_started
+from django.utils import timezone
+from django.utils.json import normalize_json
+from msgspec.structs import replace
+
+import logmq
+from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
+from logmq.django.backend import TaskBackend
+from logmq.django.messages import Call, Failure, Result, decode
+from logmq.log_relay import logger
+
+T = TypeVar("T")
+
+_log = logger("logmq.django")
+
+_TRACEBACK_SIZE_MAX = 16_000
+_ERRORS_MAX = 10
+"""A result keeps the ends of its last tracebacks only, so that it stays within the size limit of a message."""
+
+
+def run_job(
+    backend: TaskBackend, queue_name: str, worker_id: str, time_limit_s: float | None, job: logmq.Job[bytes]
+) -> None:
+    """Run the task in a job, unless it has already succeeded."""
+    try:
+        call = _call_of(job, queue_name)
+    except ValueError as error:
+        _log.error("rejected job %s of topic %s, which is not a Django task: %s", job.id, job.topic, error)
+        job.reject(f"not a Django task: {error}")
+        return
+    earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
+    if earlier.status != "SUCCESSFUL":
+        with _as_in_a_request():
+            _Attempt(backend, job, replace(earlier, call=call)).run(worker_id, time_limit_s)
+
+
+def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
+    """The call in a job. One from a schedule has no id, and gets the same one in each attempt. Raises: ValueError."""
+    call = decode(job.value, Call)
+    call.id = call.id or hashlib.sha256(f"{job.topic} {job.id} {job.timestamp_ms}".encode()).hexdigest()[:32]
+    call.queue_name = queue_name
+    if call.enqueued_at is None and (sent_at := job.timestamp) is not None:
+        call.enqueued_at = sent_at if settings.USE_TZ else timezone.make_naive(sent_at)
+    return call
+
+
+@contextmanager
+def _as_in_a_request() -> Iterator[None]:
+    """Close the database connections that are broken or older than `CONN_MAX_AGE`, before and afterwards."""
+    reset_queries()
+    close_old_connections()
+    try:
+        yield
+    finally:
+        close_old_connections()
+
+
+def _despite_outages(call: Callable[[], T]) -> T:
+    """Repeat a call until the broker answers. Giving up would lose the result, and run the task again."""
+    while True:
+        with suppress(logmq.TimedOut):  # the client has logged the outage
+            return call()
+
+
+class _Attempt:
+    """Ends either on the task's thread, or on a timer's thread when the time limit is reached."""
+
+    def __init__(self, backend: TaskBackend, job: logmq.Job[bytes], result: Result) -> None:
+        self._backend = backend
+        self._job = job
+        self._result = result
+        self._task: Task | None = None
+        self._ending = threading.Lock()
+        """Held by the thread that ends the attempt."""
+
+    def run(self, worker_id: str, time_limit_s: float | None) -> None:
+        try:
+            self._start(worker_id)
+            with self._time_limit(time_limit_s):
+                value = self._call()
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:  # as in Django's own backend, SystemExit only fails the task
+            if self._may_end():
+                self._fail_with(error)
+        else:
+            if self._may_end():
+                self._succeed(value)
+
+    def _start(self, worker_id: str) -> None:
+        result, now = self._result, timezone.now()
+        result.status, result.finished_at = "RUNNING", None
+        result.started_at, result.last_attempted_at = result.started_at or now, now
+        result.worker_ids.append(worker_id)
+        self._task = self._backend._task_of(result.call)
+        self._save(result)
+        if result.call.run_after is not None:
+            _despite_outages(partial(self._backend._store.forget_deferred, result.call.id))
+
+    def _call(self) -> Any:
+        assert self._task is not None
+        task_result = self._backend._task_result(self._result, self._task)
+        task_started.send(type(self._backend), task_result=task_result)
+        context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
+        return normalize_json(self._task.call(*context, *task_result.args, **task_result.kwargs))
+
+    @contextmanager
+    def _time_limit(self, limit_s: float | None) -> Iterator[None]:
+        if limit_s is None:
+            yield
+            return
+        timer = threading.Timer(limit_s, self._time_out, (limit_s, threading.get_ident()))
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()  # if the handler returned first, its job would count as done
+
+    def _may_end(self) -> bool:
+        if not (is_first := self._ending.acquire(blocking=False)):
+            _log.warning("task %s ended after its time limit, so its outcome is ignored", self._result.call.id)
+        return is_first
+
+    def _succeed(self, value: Any) -> None:
+        result = replace(self._result, status="SUCCESSFUL", finished_at=timezone.now(), return_value=value)
+        try:
+            self._save(result)
+        except (logmq.MessageTooLarge, TypeError, ValueError) as error:  # the return value cannot be stored
+            self._fail_with(error)
+        else:
+            self._announce(result)
+
+    def _fail_with(self, error: BaseException) -> None:
+        module, name = type(error).__module__, type(error).__qualname__
+        is_ours = isinstance(error, logmq.LogMQError) and name in logmq.__all__  # its class may be made at run time
+        path = f"{'logmq' if is_ours else module}.{name}"
+        self._fail(Failure(path, "".join(traceback.format_exception(error))[-_TRACEBACK_SIZE_MAX:]), reason_text(error))
+
+    def _fail(self, failure: Failure, reason: str) -> None:
+        """Call this while the exception is being handled: Django logs it from its signal."""
+        job, result = self._job, self._result
+        is_last = job.attempt >= min(self._backend._options.attempts_max, job.max_attempts)
+        result.errors = [*result.errors, failure][-_ERRORS_MAX:]
+        result.status, result.finished_at = ("FAILED", timezone.now()) if is_last else ("READY", None)
+        try:
+            self._save(result)
+        except logmq.MessageTooLarge:
+            self._save(replace(result, call=replace(result.call, args=[], kwargs={})))
+        if is_last:
+            job.reject(reason, wait=False)
+            self._announce(result)
+        else:
+            job.retry(reason=reason, wait=False)
+            _log.warning("task %s failed in attempt %d and is retried", result.call.id, job.attempt, exc_info=True)
+
+    def _time_out(self, limit_s: float, thread: int) -> None:
+        frame = sys._current_frames().get(thread)
+        if not self._ending.acquire(blocking=False):
+            return
+        message = f"the task exceeded the time limit of {limit_s:g} s"
+        entries = [TRACEBACK_TITLE, *(traceback.format_stack(frame) if frame else []), f"TimeoutError: {message}\n"]
+        try:
+            raise TimeoutError(message)
+        except TimeoutError:
+            failure = Failure("builtins.TimeoutError", "".join(entries)[-_TRACEBACK_SIZE_MAX:])
+            with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
+                self._fail(failure, with_traceback(f"TimeoutError: {message}", entries))
+        finally:
+            connections.close_all()  # those that receivers have opened on this thread
+
+    def _save(self, result: Result) -> None:
+        _despite_outages(partial(self._backend._store.save, result))
+
+    def _announce(self, result: Result) -> None:
+        """An error in a receiver is only logged, since the task has its outcome."""
+        if self._task is None:
+            _log.error("task %s cannot be started", result.call.id, exc_info=True)
+        else:
+            task_finished.send_robust(type(self._backend), task_result=self._backend._task_result(result, self._task))

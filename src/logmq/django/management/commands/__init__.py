@@ -1,0 +1,1 @@
+"""The commands that LogMQ adds to `manage.py`."""

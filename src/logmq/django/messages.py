@@ -1,0 +1,66 @@
+"""The JSON of a task's job and of its result. Both are stored data, so a new field needs a default.
+
+    job       {"task": "shop.tasks.send_receipt", "args": [7], "id": "5f3a...", ...}
+    result    {"call": <the job>, "status": "SUCCESSFUL", "return_value": 42, "errors": [], ...}
+
+Only `task` is required in a job, so a schedule or any other producer can send one.
+"""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Any, Literal, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+S = TypeVar("S", bound=Struct)
+
+
+class Call(Struct):
+    """A task with its arguments."""
+
+    task: str
+    """The import path of the task."""
+    args: list[Any] = []
+    kwargs: dict[str, Any] = {}
+    id: str = ""
+    queue_name: str | None = None
+    priority: int | None = None
+    run_after: datetime | None = None
+    enqueued_at: datetime | None = None
+
+
+class Failure(Struct):
+    """The exception of one attempt."""
+
+    exception_class_path: str
+    traceback: str
+
+
+class Result(Struct):
+    """What is known about a call. The fields are those of Django's `TaskResult`."""
+
+    call: Call
+    status: Literal["READY", "RUNNING", "FAILED", "SUCCESSFUL"] = "READY"
+    started_at: datetime | None = None
+    last_attempted_at: datetime | None = None
+    finished_at: datetime | None = None
+    errors: list[Failure] = []
+    worker_ids: list[str] = []
+    return_value: Any = None
+
+
+def encode(message: Call | Result) -> bytes:
+    """The JSON of a message. Django promises what `json.dumps` does, which differs from msgspec for NaN and keys."""
+    return json.dumps(message, default=_builtin, separators=(",", ":")).encode()
+
+
+def decode(data: bytes | None, kind: type[S]) -> S:
+    """The message in some JSON. Raises: ValueError."""
+    return msgspec.convert(json.loads(data or b"null"), kind)
+
+
+def _builtin(value: Struct | datetime) -> object:
+    return value.isoformat() if isinstance(value, datetime) else msgspec.structs.asdict(value)

@@ -1,0 +1,68 @@
+"""The tasks of the project."""
+
+import os
+import sys
+import threading
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+from django.tasks import task
+
+seen = []
+gate = threading.Event()
+
+
+@task
+def echo(*args, **kwargs):
+    seen.append(args)
+    return [args, kwargs]
+
+
+@task
+async def double(number):
+    return 2 * number
+
+
+@task(takes_context=True)
+def succeed_in(context, attempt):
+    if context.attempt < attempt:
+        raise ValueError(f"attempt {context.attempt}")
+    return [context.task_result.id, context.task_result.status]
+
+
+@task
+def misbehave(how):
+    if how == "exit":
+        sys.exit("giving up")
+    return {"object": object(), "large": "x" * 2_000_000}[how]
+
+
+@task
+def query():
+    with connections["default"].cursor() as cursor:
+        cursor.execute("SELECT 1")
+    seen.append(connections["default"])
+
+
+@task
+async def query_async():
+    await sync_to_async(query.func)()
+
+
+@task
+def wait_for_gate():
+    seen.append("waiting")
+    return gate.wait(60)
+
+
+@task
+def read_input():
+    print("started", flush=True)
+    return os.read(0, 1).decode()
+
+
+def not_a_task():
+    seen.append("not a task")
+
+
+renamed = task(not_a_task)

@@ -28,8 +28,9 @@ from tests.faults.together.workloads.queues import Queues
 from tests.faults.together.workloads.schedules import Schedules
 from tests.faults.together.workloads.table import Table
 from tests.faults.together.workloads.transactions import Transactions
+from tests.faults.together.workloads.work import Work
 
-WORKLOADS: list[type[Workload]] = [CeleryTasks, Logs, Transactions, Table, Queues, Schedules, NewTopics]
+WORKLOADS: list[type[Workload]] = [CeleryTasks, Logs, Transactions, Table, Queues, Work, Schedules, NewTopics]
 _SHOWN_MAX = 12
 
 

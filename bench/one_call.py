@@ -24,7 +24,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from statistics import median
 from typing import Any, NamedTuple
 from uuid import uuid4
 
@@ -38,7 +37,7 @@ from bench.peers.logmq import LogMQServer
 from bench.peers.process import ServerProcess
 from bench.peers.redis import Redis, RedisServer
 from bench.queues.workers import LogMQJobs, RedisJobs, jobs_per_second
-from bench.rounds import temporary
+from bench.rounds import spread, temporary
 from logmq.load.plan import Load, LoadPlan
 from logmq.load.run import run
 
@@ -262,10 +261,6 @@ def measure_round(bench: Bench, rows: list[Row]) -> dict[str, dict[str, Figures]
                 figures = measure(bench)
                 found[measure] = asyncio.run(figures) if asyncio.iscoroutine(figures) else figures
     return {row.title: {"logmq": found[row.ours], "redis": found[row.theirs]} for row in rows}
-
-
-def spread(values: list[float]) -> dict[str, float]:
-    return {"median": round(median(values), 2), "min": round(min(values), 2), "max": round(max(values), 2)}
 
 
 def summary(row: Row, rounds: list[dict[str, Figures]]) -> dict[str, Any]:

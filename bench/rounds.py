@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from statistics import median
 
 from bench import floor
 from bench.page_cache import fill_free_memory
@@ -172,3 +173,7 @@ def fill(server: Server, count: int, size: int = SIZE) -> Result:
     if result.error_count or result.message_count != count:
         raise RuntimeError(f"filling failed: {result.message_count} of {count}, {dict(result.errors)}")
     return result
+
+
+def spread(values: list[float]) -> dict[str, float]:
+    return {"median": round(median(values), 2), "min": round(min(values), 2), "max": round(max(values), 2)}

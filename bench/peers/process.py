@@ -27,6 +27,11 @@ def free_port() -> int:
         return port
 
 
+def process_cpu_s(pid: int) -> float:
+    """CPU time that a process has used so far, from the clock that `clock_getcpuclockid` would return."""
+    return time.clock_gettime(~pid << 3 | _SCHEDULER_CLOCK)
+
+
 class ServerProcess:
     """A server started as a child process, ready when the constructor returns: it accepts connections."""
 
@@ -82,8 +87,8 @@ class ServerProcess:
         raise RuntimeError(f"no {field} of process {self.pid}")
 
     def cpu_s(self) -> float:
-        """CPU time it has used so far, from the clock that `clock_getcpuclockid` would return."""
-        return time.clock_gettime(~self.pid << 3 | _SCHEDULER_CLOCK)
+        """CPU time it has used so far."""
+        return process_cpu_s(self.pid)
 
     def kill(self) -> None:
         """kill -9."""

@@ -27,7 +27,8 @@ _NO_SPACE = "__."
 def library_schema(types: Types) -> avro.schema.Schema:
     """The schema as the library's objects. Raises: InvalidSchema."""
     try:
-        return avro.schema.make_avsc_object(_Essentials(types).type(types.root, ""), avro.name.Names())
+        essentials = _Essentials(types).type(types.root, "")
+        return avro.schema.make_avsc_object(essentials, avro.name.Names(validate_names=False), validate_names=False)
     except avro.errors.AvroException as error:
         cause: BaseException = error
         while cause.__context__ is not None:  # each enclosing type repeats its whole text

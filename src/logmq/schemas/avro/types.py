@@ -20,7 +20,7 @@ CONTENT = {"array": "items", "map": "values"}
 """The attribute that has the type of a collection's elements."""
 
 _STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+"?)|//[^\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
-_FIELD_NAME = re.compile(r"[^\W\d]\w*")
+_NAME = re.compile(r"[^\W\d]\w*")
 
 Definitions = dict[str, dict[str, Any]]
 
@@ -89,6 +89,7 @@ class _Finder:
             raise InvalidSchema(f"the type {shown(name)} is defined twice")
         self.definitions[name] = schema
         owner = f"the {schema['type']} {shown(name)}"
+        _check_name(name.rpartition(".")[2], owner)  # any namespace is accepted: many in use have hyphens
         _check_aliases(schema, owner)
         if schema["type"] == "enum":
             _attribute(schema, "symbols", list, owner)
@@ -101,8 +102,7 @@ class _Finder:
     def _visit_field(self, field: Any, space: str, record: str) -> None:
         name = _attribute(field, "name", str, f"a field of {record}")
         owner = f"the field {shown(name)} of {record}"
-        if not _FIELD_NAME.fullmatch(name):
-            raise InvalidSchema(f"{owner} has an invalid name: use letters, digits and _, and no digit first")
+        _check_name(name, owner)
         _check_aliases(field, owner)
         self.visit(_attribute(field, "type", object, owner), space)
 
@@ -115,6 +115,11 @@ def _attribute(schema: Any, name: str, kind: type, owner: str) -> Any:
     if not isinstance(value := schema[name], kind) or isinstance(value, bool):
         raise InvalidSchema(f'{owner} has an invalid "{name}": {shown(write_json(value))}')
     return value
+
+
+def _check_name(name: str, owner: str) -> None:
+    if not _NAME.fullmatch(name):
+        raise InvalidSchema(f"{owner} has an invalid name: use letters, digits and _, and no digit first")
 
 
 def _check_aliases(schema: dict[str, Any], owner: str) -> None:

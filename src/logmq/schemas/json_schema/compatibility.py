@@ -15,7 +15,8 @@ from logmq.schemas.json_schema.nodes import Node, node_of_value, parts_of
 from logmq.schemas.limits import PROBLEMS_MAX
 from logmq.schemas.values import Problem
 
-_Pair = tuple[Node, frozenset[Node]]
+_Nodes = tuple[Node, Node]
+_Pair = tuple[frozenset[Node], frozenset[Node]]
 
 
 def problems(reader: Node, writer: Node) -> list[Problem]:
@@ -28,17 +29,17 @@ class _Comparison:
         self._refused: dict[_Pair, list[Problem]] = {}
         self._accepted: dict[_Pair, None] = {}
         """Includes the pairs that are being compared, which is what ends a recursion."""
-        self._same: set[tuple[Node, Node]] = set()
+        self._same: dict[_Nodes, bool] = {}
 
     def problems(self, reader: Node, writer: Iterable[Node]) -> list[Problem]:
         """The problems of one reader, with places that are relative to it."""
-        parts = parts_of(writer)
-        pair = (reader, frozenset(parts))
+        read, written = parts_of([reader]), parts_of(writer)
+        pair = (frozenset(read), frozenset(written))
         if pair in self._refused or pair in self._accepted:
             return self._refused.get(pair, [])
         earlier_count = len(self._accepted)
         self._accepted[pair] = None
-        found = list(dict.fromkeys(islice(self._problems(reader, parts), PROBLEMS_MAX)))
+        found = list(dict.fromkeys(islice(self._problems(read, written), PROBLEMS_MAX)))
         if found:
             self._refused[pair] = found
             while len(self._accepted) > earlier_count:  # these may have relied on this pair
@@ -47,24 +48,27 @@ class _Comparison:
 
     def is_same(self, first: Any, second: Any) -> bool:
         """Whether two nodes, or two values of a keyword, are equal at every depth."""
-        pending, assumed = [(first, second)], set()
+        pending: list[tuple[Any, Any, _Nodes | None]] = [(first, second, None)]
+        owners: dict[_Nodes, _Nodes | None] = {}  # the pairs that are assumed to be equal, and what led to each
         while pending:
-            a, b = pending.pop()
-            if isinstance(a, Node) and isinstance(b, Node):
-                if (a, b) not in assumed and (a, b) not in self._same:
-                    assumed.add((a, b))
-                    pending.append((a.keywords, b.keywords))
+            a, b, owner = pending.pop()
+            if isinstance(a, Node) and isinstance(b, Node) and self._same.get((a, b), True):
+                if (a, b) not in owners and (a, b) not in self._same:
+                    owners[a, b] = owner
+                    pending.append((a.keywords, b.keywords, (a, b)))
             elif isinstance(a, dict) and isinstance(b, dict) and a.keys() == b.keys():
-                pending.extend((a[key], b[key]) for key in a)
+                pending.extend((a[key], b[key], owner) for key in a)
             elif isinstance(a, list) and isinstance(b, list) and len(a) == len(b):
-                pending.extend(zip(a, b, strict=True))
+                pending.extend((*pair, owner) for pair in zip(a, b, strict=True))
             elif a != b:
+                while owner is not None:
+                    self._same[owner], owner = False, owners[owner]
                 return False
-        self._same |= assumed
+        self._same |= dict.fromkeys(owners, True)
         return True
 
-    def _problems(self, reader: Node, writer: tuple[Node, ...]) -> Iterator[Problem]:
-        changed = [part for part in parts_of([reader]) if not any(self.is_same(part, other) for other in writer)]
+    def _problems(self, reader: tuple[Node, ...], writer: tuple[Node, ...]) -> Iterator[Problem]:
+        changed = [part for part in reader if not any(self.is_same(part, other) for other in writer)]
         if not changed or not kinds_of(writer):
             return
         if (cases := _cases(writer)) is not None:

@@ -128,7 +128,7 @@ def _draft_named(uri: str) -> int | None:
 
 def _joined(base: str, address: str) -> str:
     try:
-        return urljoin(base, address)
+        return urljoin(base, address).removeprefix("./")
     except ValueError:
         return address
 

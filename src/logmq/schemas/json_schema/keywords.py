@@ -11,7 +11,7 @@ from typing import Any, Protocol
 import jsonschema_rs
 
 from logmq.errors import shown
-from logmq.schemas.json_schema.nodes import ANYTHING, KINDS, Bound, Node, key_of, parts_of, strictness
+from logmq.schemas.json_schema.nodes import ANYTHING, KINDS, NOTHING, Bound, Node, key_of, parts_of, strictness
 from logmq.schemas.json_text import write_json
 from logmq.schemas.values import Problem
 
@@ -206,7 +206,11 @@ class KeywordCheck:
                 yield from (each._replace(rule="ADDITIONAL_PROPERTIES_NARROWED") for each in found)
 
     def _property_names(self, node: Node) -> Iterator[Problem]:
-        for each in self._comparison.problems(node, [_STRING, *self._written("propertyNames")]):
+        written = [_STRING, *self._written("propertyNames")]
+        for part in self._writer:
+            if _any_other(part, ()) is NOTHING:
+                written.append(Node({"enum": {key_of(name): name for name in part.keywords.get("properties", ())}}))
+        for each in self._comparison.problems(node, written):
             yield Problem("PROPERTY_NAMES_NARROWED", "", f"for the names of properties, {each.reason}")
 
     def _dependent_required(self, dependencies: dict[str, list[str]]) -> Iterator[Problem]:

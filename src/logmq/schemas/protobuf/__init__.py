@@ -67,7 +67,7 @@ class ParsedProtobuf:
 def _read(text: str) -> File:
     if _BASE64.fullmatch(encoded := text.strip()):
         # The text is what will be stored, so it is the text that has to be valid.
-        text = text_of(decompiled(encoded))
+        text = decompiled(encoded)
     return read_file(text)
 
 

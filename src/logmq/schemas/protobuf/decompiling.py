@@ -15,12 +15,13 @@ from logmq.schemas.limits import PROTOBUF_FILES_KEPT
 from logmq.schemas.protobuf import tree
 from logmq.schemas.protobuf.compiling import FieldProto, FileProto
 from logmq.schemas.protobuf.literals import unquoted
+from logmq.schemas.protobuf.writing import text_of
 
 
-def decompiled(encoded: str) -> tree.File:
-    """The declarations of a descriptor in base64, which may not be valid. Raises: InvalidSchema."""
+def decompiled(encoded: str) -> str:
+    """The .proto text of a descriptor in base64, which may not be valid. Raises: InvalidSchema."""
     try:
-        return _file(FileProto.FromString(base64.b64decode(encoded + "==")))
+        return text_of(_file(FileProto.FromString(base64.b64decode(encoded + "=="))))
     except (ValueError, DecodeError, LookupError, TypeError, AttributeError):  # names that are not UTF-8 are bytes
         raise InvalidSchema("the Protobuf schema is neither a .proto file nor a file descriptor in base64") from None
 

@@ -33,10 +33,12 @@ _WRAPPER = "__list__"
 def read_file(text: str) -> tree.File:
     """The declarations of a file. Raises: InvalidSchema."""
     text = _STRING_OR_COMMENT.sub(_without_comment, text.removeprefix("\ufeff"))
+    if not text.strip():
+        raise InvalidSchema("the Protobuf schema is empty")
     _check_limits(text)
     lexer = _refusing(ProtobufLexer(InputStream(_with_lists_wrapped(text))))
     tokens = [token for token in lexer.getAllTokens() if token.channel == 0]
-    return _file(_refusing(ProtobufParser(CommonTokenStream(ListTokenSource(tokens) if tokens else lexer))).file_())
+    return _file(_refusing(ProtobufParser(CommonTokenStream(ListTokenSource(tokens)))).file_())
 
 
 def _without_comment(match: re.Match[str]) -> str:

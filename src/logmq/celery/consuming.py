@@ -24,7 +24,7 @@ from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import RETRY_PAUSE_S, TASK_PATIENCE_S, ConnectionFailed
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
-from logmq.celery.messages import has_expired, incoming, priority_of, start_now
+from logmq.celery.messages import has_expired, incoming, start_now
 from logmq.celery.revocations import Revocations, Verdict
 from logmq.log_relay import logger
 from logmq.results.namespace import CHECK_INTERVAL_S, Namespace
@@ -205,7 +205,6 @@ class JobTaker:
             for job in jobs:
                 job.release(wait=False)
             raise
-        taken.sort(key=lambda one: -priority_of(one.message.properties))  # they arrive in the order of their offsets
         with self._changed:
             self._held_count += len(taken)
             self._add(taken)

@@ -2,7 +2,7 @@ import { defineConfig } from "vitest/config";
 
 // `npm run dev` serves the sources and asks this broker for everything else.
 const broker = process.env["BROKER"] ?? "http://127.0.0.1:8080";
-const paths = ["/broker", "/cluster", "/topics", "/groups", "/queues", "/users", "/acls", "/quotas", "/healthz", "/readyz", "/login", "/logout", "/whoami", "/docs", "/openapi.json", "/metrics"];
+const paths = ["/broker", "/cluster", "/topics", "/groups", "/queues", "/schedules", "/subjects", "/schemas", "/config", "/mode", "/users", "/acls", "/quotas", "/healthz", "/readyz", "/login", "/logout", "/whoami", "/docs", "/openapi.json", "/metrics"];
 
 export default defineConfig({
   base: "/console/",
@@ -13,6 +13,7 @@ export default defineConfig({
     target: ["chrome123", "firefox120", "safari17.5"], // the first ones with light-dark() in style sheets
     modulePreload: { polyfill: false },
     reportCompressedSize: true,
+    license: { fileName: "licenses.txt" }, // of the libraries in the bundle
   },
   test: {
     projects: [

@@ -15,6 +15,9 @@ import { Groups } from "./screens/groups";
 import { Missing } from "./screens/missing";
 import { Overview } from "./screens/overview";
 import { QueueScreen } from "./screens/queue/queue";
+import { Queues } from "./screens/queues";
+import { SubjectScreen } from "./screens/registry/subject";
+import { Subjects } from "./screens/registry/subjects";
 import { Settings } from "./screens/settings";
 import { TopicScreen } from "./screens/topic/topic";
 import { Topics } from "./screens/topics";
@@ -28,7 +31,9 @@ import { say, Toast } from "./ui/toast";
 const SECTIONS: { name: string; title: string; icon: IconName; href: string }[] = [
   { name: "", title: "Overview", icon: "overview", href: "#/" },
   { name: "topics", title: "Topics", icon: "topics", href: link("topics") },
+  { name: "queues", title: "Queues", icon: "queues", href: link("queues") },
   { name: "groups", title: "Groups", icon: "groups", href: link("groups") },
+  { name: "schemas", title: "Schemas", icon: "schemas", href: link("schemas") },
   { name: "cluster", title: "Cluster", icon: "cluster", href: link("cluster") },
   { name: "access", title: "Access", icon: "access", href: link("access") },
   { name: "settings", title: "Settings", icon: "settings", href: link("settings") },
@@ -42,7 +47,8 @@ function sections() {
 
 export function App() {
   const main = useRef<HTMLElement>(null);
-  const page = route.value.path.slice(0, 2).join("/");
+  const { path } = route.value;
+  const page = link(...path.slice(0, path[0] === "queues" ? 3 : 2)); // a queue has two names
   useArrival(main, page);
   if (loginNeeded.value && who.value === null) return <Login />;
   return (
@@ -77,12 +83,12 @@ function Screen({ route: { path, query } }: { route: Route }) {
   if (section === "topics") {
     return name === undefined ? <Topics /> : <TopicScreen name={name} tab={tab ?? "messages"} query={query} />;
   }
-  if (section === "groups") {
-    if (name === undefined) return <Groups />;
-    const [, , , topic, state] = path;
-    if (tab === "queues" && topic !== undefined) return <QueueScreen key={topic} group={name} topic={topic} tab={state} />;
-    return <GroupScreen name={name} tab={tab} />;
+  if (section === "queues") {
+    const [, group, topic, part] = path;
+    return group === undefined || topic === undefined ? <Queues /> : <QueueScreen group={group} topic={topic} tab={part} query={query} />;
   }
+  if (section === "groups") return name === undefined ? <Groups /> : <GroupScreen name={name} tab={tab} />;
+  if (section === "schemas") return name === undefined ? <Subjects /> : <SubjectScreen name={name} version={tab} query={query} />;
   if (section === "settings") return <Settings />;
   if (section === "access") return <Access part={name} />;
   if (section === "cluster") return <ClusterScreen />;

@@ -33,6 +33,14 @@ export function groupCommands(topic: string, group: string): Partial<Record<Clie
   };
 }
 
+export function queueCommands(topic: string, group: string): Partial<Record<Client, string[]>> {
+  const produce = produceCommands(topic);
+  return {
+    curl: [produce.curl, `curl -X POST ${location.origin}/groups/${group}/queues/${topic}/take`],
+    nc: [produce.nc, `printf 'TAKE ${group} ${topic}\\nQUIT\\n' | nc ${host} ${port}`],
+  };
+}
+
 export function curlCommand(path: string): string {
   return `curl ${quoted(location.origin + path)}`;
 }

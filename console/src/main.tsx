@@ -11,6 +11,7 @@ import "./styles/overview.css";
 import "./styles/cluster.css";
 import "./styles/topic.css";
 import "./styles/queue.css";
+import "./styles/registry.css";
 import "./styles/login.css";
 
 void identify().then(watchBroker);

@@ -25,11 +25,11 @@ export function useResource<T>(
   const data = useSignal<T | null>(null);
   const error = useSignal<unknown>(null);
   const latest = useRef(load);
-  const underWay = useRef(new AbortController());
+  const underWay = useRef<AbortController | null>(null);
   latest.current = load;
 
   const reload = useCallback(async () => {
-    underWay.current.abort();
+    underWay.current?.abort();
     const { signal } = (underWay.current = new AbortController());
     try {
       const answer = await latest.current(signal);
@@ -39,21 +39,35 @@ export function useResource<T>(
     } catch (failure) {
       if (!signal.aborted && !isAbort(failure)) error.value = failure;
     }
+    if (!signal.aborted) underWay.current = null;
   }, []);
 
   const times = reconnects.value;
   useEffect(() => {
     void reload();
-    return () => underWay.current.abort();
+    return () => underWay.current?.abort();
   }, [question, times]);
 
   useEffect(() => {
     if (every_ms === undefined) return;
     const timer = setInterval(() => {
-      if (!document.hidden && lostSince.peek() === null && !loginNeeded.peek()) void reload();
+      // An answer that takes longer than the interval would never arrive if it was asked for again.
+      if (underWay.current === null && !document.hidden && lostSince.peek() === null && !loginNeeded.peek()) void reload();
     }, every_ms);
     return () => clearInterval(timer);
   }, [every_ms]);
 
   return { data, error, reload };
+}
+
+const REST_MS = 150;
+
+/** A search text as it was when typing last paused, so that the broker is not asked at every key. */
+export function useRested(text: string): string {
+  const rested = useSignal(text.trim());
+  useEffect(() => {
+    const timer = setTimeout(() => (rested.value = text.trim()), REST_MS);
+    return () => clearTimeout(timer);
+  }, [text]);
+  return rested.value;
 }

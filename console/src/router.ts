@@ -10,7 +10,13 @@ export interface Route {
 
 export function parseRoute(hash: string): Route {
   const [path = "", query = ""] = hash.replace(/^#?\/?/, "").split("?", 2);
-  return { path: path.split("/").filter(Boolean).map(decoded), query: new URLSearchParams(query) };
+  return { path: current(path.split("/").filter(Boolean).map(decoded)), query: new URLSearchParams(query) };
+}
+
+/** Older links name a queue below its group, as `#/groups/mailers/queues/emails/dead`. */
+function current(path: string[]): string[] {
+  const [section, group = "", part, ...rest] = path;
+  return section === "groups" && part === "queues" && rest.length > 0 ? ["queues", group, ...rest] : path;
 }
 
 function decoded(part: string): string {

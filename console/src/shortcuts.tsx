@@ -13,13 +13,24 @@ const KEYS: [string[], string][] = [
   [["Ctrl", "Enter"], "Send the message being written"],
   [["g", "o"], "Overview"],
   [["g", "t"], "Topics"],
+  [["g", "q"], "Queues"],
   [["g", "g"], "Groups"],
+  [["g", "r"], "Schemas (the registry)"],
   [["g", "s"], "Settings"],
   [["g", "a"], "Access"],
   [["g", "c"], "Cluster"],
   [["?"], "This list"],
 ];
-const PLACES: Record<string, string> = { o: "#/", t: link("topics"), g: link("groups"), a: link("access"), s: link("settings"), c: link("cluster") };
+const PLACES: Record<string, string> = {
+  o: "#/",
+  t: link("topics"),
+  q: link("queues"),
+  g: link("groups"),
+  r: link("schemas"),
+  a: link("access"),
+  s: link("settings"),
+  c: link("cluster"),
+};
 /** How long `g` waits for the letter of the place to go to. */
 const SEQUENCE_MS = 1500;
 

@@ -5,12 +5,12 @@ import { mkdirSync, readdirSync } from "node:fs";
 import { connect } from "node:net";
 import { resolve } from "node:path";
 import { expect, inject, test } from "vitest";
-import { Broker } from "./browser/support/broker";
+import { type Api, Broker, callAt } from "./browser/support/broker";
 import { pretendCluster } from "./browser/support/cluster";
 import { type Console, DESKTOP, openConsole, PHONE } from "./browser/support/console";
-import { seedQueue } from "./browser/support/seed";
+import { seedQueue, seedRegistry } from "./browser/support/seed";
 
-const IMAGES = resolve(import.meta.dirname, "../../docs/images");
+const IMAGES = process.env["IMAGES"] ?? resolve(import.meta.dirname, "../../docs/images");
 const FROM = Number(new URL(inject("url")).port);
 
 type Shot = [name: string, hash: string, prepare?: (view: Console) => Promise<void>];
@@ -20,6 +20,18 @@ const openFourth = (view: Console) => view.rows("Messages").nth(3).click();
 const SHOTS: Shot[] = [
   ["overview", "#/", (view) => view.page.waitForTimeout(Number(process.env["CHART_MS"] ?? 75_000))],
   ["topics", "#/topics"],
+  ["queues", "#/queues"],
+  ["queue", "#/queues/mailers/emails/dead"],
+  ["queue-job", "#/queues/mailers/emails/dead?job=0-2"],
+  ["queue-search", "#/queues/mailers/emails/dead?search=mailbox"],
+  ["queue-paused", "#/queues/resizers/thumbnails"],
+  ["queue-workers", "#/queues/mailers/emails/workers"],
+  ["queue-schedules", "#/queues/mailers/emails/schedules"],
+  ["queue-group", "#/groups/mailers"],
+  ["subjects", "#/schemas"],
+  ["schema", "#/schemas/payments-value"],
+  ["schema-changes", "#/schemas/orders-value/3?since=1"],
+  ["topic-schemas", "#/topics/orders/schemas"],
   ["messages", "#/topics/orders"],
   ["message", "#/topics/orders", openFourth],
   ["hex", "#/topics/sensor-readings", openFourth],
@@ -88,6 +100,28 @@ async function hideDirectory({ page }: Console): Promise<void> {
   });
 }
 
+/** An hour of work instead of the few seconds that the broker has run. */
+async function pretendHistory({ page }: Console): Promise<void> {
+  const done = Array.from({ length: 90 }, (_, minute) => Math.round(210 + 70 * Math.sin(minute / 7) + 25 * Math.sin(minute * 1.7)));
+  const failed = done.map((_, minute) => (minute > 66 && minute < 73 ? 30 + ((minute * 17) % 40) : Number(minute % 11 === 0)));
+  await page.route("**/history", (route) => route.fulfill({ json: { start_ms: Date.now() - 89 * 60_000, interval_ms: 60_000, done, failed } }));
+}
+
+/** Several queues, some of which need attention. */
+async function seedQueues(broker: Api): Promise<void> {
+  await seedQueue(broker);
+  const send = (topic: string, count: number, record: (index: number) => unknown) =>
+    broker.call("POST", `/topics/${topic}/records`, { records: Array.from({ length: count }, (_, index) => record(index)) });
+  await send("thumbnails", 340, (index) => ({ value: { image: `uploads/${5200 + index}.jpg`, width: 640 }, priority: [0, 10, 0, 0, -5, 0, 0][index % 7] }));
+  await broker.call("PUT", "/groups/resizers/queues/thumbnails");
+  await broker.call("POST", "/groups/resizers/queues/thumbnails/pause");
+  await send("webhooks", 2, (index) => ({ value: { event: "order.paid", order: 48_000 + index } }));
+  await broker.call("POST", "/groups/notifiers/queues/webhooks/take?worker=hooks-1&count=2&lock_ms=3600000");
+  await broker.call("PATCH", "/groups/notifiers/settings", { settings: { "queue.rate.limit": "20" } });
+  await broker.call("PUT", "/topics/emails/schedules/daily-digest", { value: { kind: "digest" }, cron: "0 7 * * *", timezone: "Europe/Berlin" });
+  await broker.call("PUT", "/topics/emails/schedules/reminders", { value: { kind: "reminders" }, every_ms: 3_600_000 });
+}
+
 /** Lines by the text protocol and reads by HTTP, so that there is something to draw. */
 function traffic(): { stop: () => void } {
   const lines = (count: number) =>
@@ -116,6 +150,7 @@ async function shoot(shots: Shot[], url: string): Promise<void> {
       ([["desktop", DESKTOP], ["phone", PHONE]] as const).map(async ([device, size]) => {
         const view = await openConsole({ scheme, size, url });
         await hideDirectory(view);
+        await pretendHistory(view);
         await view.goto("#/");
         for (const [name, hash, prepare] of shots) {
           if (only && !only.includes(name)) continue;
@@ -133,8 +168,23 @@ async function shoot(shots: Shot[], url: string): Promise<void> {
   );
 }
 
+const PAYMENT = `syntax = "proto3";
+package shop;
+
+// One attempt to pay for an order.
+message Payment {
+  int64 order = 1;
+  int64 cents = 2;
+  repeated string notes = 3;
+}
+`;
+
 test("every screen", async () => {
   mkdirSync(IMAGES, { recursive: true });
+  const broker: Api = { call: (method, path, body) => callAt(inject("url"), method, path, body) };
+  await seedQueues(broker);
+  await seedRegistry(broker);
+  await broker.call("POST", "/subjects/payments-value/versions", { schemaType: "PROTOBUF", schema: PAYMENT });
   const { stop } = traffic();
   await shoot(SHOTS, inject("url"));
   stop();
@@ -151,23 +201,6 @@ test("an empty broker", async () => {
   }
   await broker.remove();
   expect(true).toBe(true);
-});
-
-test("a queue", async () => {
-  const broker = await Broker.start();
-  await seedQueue(broker);
-  await broker.call("PUT", "/groups/archive/offsets", { offsets: [{ topic: "emails", partition: 0, offset: 100 }] });
-  const shots: Shot[] = [
-    ["queues", "#/groups"],
-    ["queue-group", "#/groups/mailers"],
-    ["queue-settings", "#/groups/mailers/settings"],
-    ["queue-running", "#/groups/mailers/queues/emails/running"],
-    ["queue", "#/groups/mailers/queues/emails/dead"],
-    ["queue-job", "#/groups/mailers/queues/emails/delayed", (view) => view.rows("Jobs").first().click()],
-  ];
-  await shoot(shots, broker.url);
-  await broker.remove();
-  shrink();
 });
 
 test("a broker that asks who it is", async () => {

@@ -89,11 +89,11 @@ export async function open(path: string, request: Request): Promise<Response> {
   return response;
 }
 
-/** A problem document (RFC 9457). An error from a proxy has only a status. */
-export type ProblemDocument = Partial<Schemas["Problem"]> & { status: number };
+/** A problem document (RFC 9457). An error from the schema registry has a `message`, and one from a proxy only a status. */
+export type ProblemDocument = Partial<Schemas["Problem"]> & { status: number; message?: string };
 
-export function refusalOf({ status, title, detail, code, field }: ProblemDocument): Refusal {
-  const reason = detail ?? title ?? `The request failed with status ${status}.`;
+export function refusalOf({ status, title, detail, message, code, field }: ProblemDocument): Refusal {
+  const reason = detail ?? message ?? title ?? `The request failed with status ${status}.`;
   return new Refusal(status, code ?? "", sentence(reason), field ?? null);
 }
 
@@ -106,6 +106,11 @@ function sentence(words: string): string {
 /** Whether the error only says that the request was given up. */
 export function isAbort(error: unknown): boolean {
   return error instanceof DOMException && error.name === "AbortError";
+}
+
+/** Whether the broker says that what was asked for does not exist. */
+export function isMissing(error: unknown): boolean {
+  return error instanceof Refusal && error.status === 404;
 }
 
 /** The error as a sentence for a person. */

@@ -2,7 +2,7 @@
 
 import { withoutRepetition } from "../logic/decoded";
 import { call, query, segment } from "./client";
-import type { JobPage, JobState, Queue, Schemas } from "./types";
+import type { Job, JobPage, JobState, Queue, QueueHistory, Schemas } from "./types";
 
 /** Queues that one answer may hold, which is as many as a broker can have. */
 const QUEUE_COUNT = 10_000;
@@ -23,10 +23,27 @@ export const getQueuesOf = async (group: string, signal: AbortSignal) =>
 
 export const getQueue = (queue: QueueName, signal: AbortSignal) => call<Queue>(pathOf(queue), { signal });
 
-export const getJobs = async (queue: QueueName, state: JobState, after: string, signal: AbortSignal): Promise<JobPage> => {
-  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ state, after, decode: true })}`, { signal });
-  return { ...page, jobs: page.jobs.map((job) => ({ ...job, record: job.record && withoutRepetition(job.record) })) };
+export const getHistory = (queue: QueueName, signal: AbortSignal) => call<QueueHistory>(`${pathOf(queue)}/history`, { signal });
+
+export const setPaused = (queue: QueueName, paused: boolean) =>
+  call<unknown>(`${pathOf(queue)}/${paused ? "pause" : "resume"}`, { method: "POST" });
+
+const trimmed = (job: Job): Job => ({ ...job, record: job.record && withoutRepetition(job.record) });
+
+export interface JobsQuery {
+  state: JobState;
+  after: string;
+  search?: string;
+}
+
+/** With a search, a page can be empty although more pages follow. */
+export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: AbortSignal): Promise<JobPage> => {
+  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, decode: true })}`, { signal });
+  return { ...page, jobs: page.jobs.map(trimmed) };
 };
+
+export const getJob = async (queue: QueueName, id: string, signal: AbortSignal) =>
+  trimmed(await call<Job>(`${pathOf(queue)}/jobs/${segment(id)}?decode=true`, { signal }));
 
 export type JobAction = "retry" | "cancel";
 

@@ -5,8 +5,8 @@ import type { Schemas } from "./types";
 
 export type Schedule = Schemas["ScheduleAnswer"];
 
-/** All schedules of a topic, by name. */
-export async function getSchedules(topic: string, signal: AbortSignal): Promise<Schedule[]> {
+/** All schedules, or those of one topic. */
+export async function getSchedules(signal: AbortSignal, topic?: string): Promise<Schedule[]> {
   const schedules: Schedule[] = [];
   for (let after: string | null = ""; after !== null; ) {
     const page: Schemas["SchedulePage"] = await call(`/schedules${query({ topic, after })}`, { signal });

@@ -128,6 +128,7 @@ export interface components {
             delay_ms?: number | null;
             due_ms?: number | null;
             dedup_id?: string | null;
+            priority?: number | null;
             offset?: number | null;
             size_bytes?: number | null;
             decoded?: unknown;
@@ -152,6 +153,7 @@ export interface components {
             delay_ms?: number | null;
             due_ms?: number | null;
             dedup_id?: string | null;
+            priority?: number | null;
             offset?: number | null;
             size_bytes?: number | null;
             decoded?: unknown;
@@ -217,6 +219,7 @@ export interface components {
             delay_ms?: number | null;
             due_ms?: number | null;
             dedup_id?: string | null;
+            priority?: number | null;
             offset?: number | null;
             size_bytes?: number | null;
             decoded?: unknown;
@@ -366,6 +369,8 @@ export interface components {
             dead_letter_topic: string | null;
             worker_count: number;
             problems: string[];
+            paused: boolean;
+            rate_limit: number | null;
         };
         QueuesAnswer: {
             queues: components["schemas"]["QueueAnswer"][];
@@ -382,10 +387,13 @@ export interface components {
             dead_letter_topic: string | null;
             worker_count: number;
             problems: string[];
+            paused: boolean;
+            rate_limit: number | null;
             partitions: components["schemas"]["QueuePartition"][];
             workers: components["schemas"]["WorkerAnswer"][];
             counters: components["schemas"]["CountersAnswer"];
             version: number;
+            priorities: components["schemas"]["PriorityCount"][];
         };
         QueuePartition: {
             partition: number;
@@ -407,6 +415,16 @@ export interface components {
             duplicates: number;
             lost: number;
         };
+        PriorityCount: {
+            priority: number;
+            ready: number;
+        };
+        HistoryAnswer: {
+            start_ms: number;
+            interval_ms: number;
+            done: number[];
+            failed: number[];
+        };
         JobState: "dead" | "delayed" | "ready" | "running";
         JobPage: {
             jobs: components["schemas"]["JobAnswer"][];
@@ -414,7 +432,7 @@ export interface components {
         };
         JobAnswer: {
             id: string;
-            state: components["schemas"]["JobState"];
+            state: "dead" | "delayed" | "finished" | "ready" | "running";
             attempts: number;
             time_ms: number | null;
             error: string | null;
@@ -497,7 +515,7 @@ export interface components {
             permission: "allow" | "deny";
             principal: string;
             operation: string;
-            resource_type: "cluster" | "group" | "topic" | "transactional_id";
+            resource_type: "cluster" | "group" | "subject" | "topic" | "transactional_id";
             resource_name: string;
             pattern_type?: "literal" | "prefixed";
             host?: string;

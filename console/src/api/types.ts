@@ -66,6 +66,7 @@ export type Lag = Pick<Group, "lag_records" | "lag_records_exact" | "lag_bytes">
 export type QueueRow = Schemas["QueueLine"];
 export type Queue = Schemas["QueueAnswer"];
 export type QueueWorker = Schemas["WorkerAnswer"];
+export type QueueHistory = Schemas["HistoryAnswer"];
 export type JobState = Schemas["JobState"];
 export type Job = Omit<Schemas["JobAnswer"], "record"> & { record: StreamRecord | null };
 export type JobPage = Omit<Schemas["JobPage"], "jobs"> & { jobs: Job[] };

@@ -8,6 +8,7 @@ export const OPERATIONS: Record<ResourceType, readonly string[]> = {
   group: ["read", "delete", "describe", "alter_configs", "describe_configs", "all"],
   cluster: ["describe", "create", "alter", "describe_configs", "alter_configs", "idempotent_write", "cluster_action", "all"],
   transactional_id: ["write", "describe", "all"],
+  subject: ["read", "write", "delete", "describe", "alter_configs", "all"],
 };
 
 /** The name that Kafka has for the cluster. */

@@ -3,14 +3,15 @@
 export type Point = number | null;
 
 /** Zero and up to three round steps above it; the last one is at or above `maximum`. Sizes in bytes step by powers of 2. */
-export function ticks(maximum: number, unit: "decimal" | "binary" = "decimal"): number[] {
+export function ticks(maximum: number, unit: "decimal" | "binary" | "whole" = "decimal"): number[] {
   if (!(maximum > 0)) return [0, 1];
   const rough = maximum / 3;
   const magnitude = 10 ** Math.floor(Math.log10(rough));
+  const fits = (step: number) => step >= rough - 1e-12 && (unit !== "whole" || Number.isInteger(step));
   const step =
     unit === "binary"
       ? 2 ** Math.ceil(Math.log2(rough))
-      : [1, 2, 2.5, 5, 10].map((factor) => factor * magnitude).find((each) => each >= rough - 1e-12)!;
+      : [1, 2, 2.5, 5, 10].map((factor) => factor * magnitude).find(fits)!;
   const steps = Math.ceil(maximum / step - 1e-9);
   return Array.from({ length: steps + 1 }, (_, index) => index * step);
 }

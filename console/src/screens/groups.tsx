@@ -1,9 +1,8 @@
-/** All queues with their jobs, and all consumer groups and how far they are behind. */
+/** All groups, and how far they are behind. */
 
 import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
-import { getQueues } from "../api/queues";
-import type { GroupRow, QueueRow } from "../api/types";
+import type { GroupRow } from "../api/types";
 import { groupCommands } from "../commands";
 import { bytes, compact, count, plural } from "../logic/format";
 import { sorted } from "../logic/sorting";
@@ -15,7 +14,6 @@ import { Commands } from "../ui/copy";
 import { Figure } from "../ui/figure";
 import { Grid, type Column, type Sorting } from "../ui/grid";
 import { Badge, Empty, Page, Problem, Waiting, type Tone } from "../ui/page";
-import { QueueTable } from "./queue/queue-table";
 
 const REFRESH_MS = 5000;
 
@@ -56,7 +54,7 @@ const SORT_KEYS: Record<string, (row: GroupRow) => string | number> = {
 };
 
 /** Groups in any order; of a topic those that read it. */
-function GroupTable({ groups, ofTopic = false }: { groups: readonly GroupRow[]; ofTopic?: boolean }) {
+export function GroupTable({ groups, ofTopic = false }: { groups: readonly GroupRow[]; ofTopic?: boolean }) {
   const sorting = useSignal<Sorting>({ column: "name", descending: false });
   return (
     <Grid
@@ -73,41 +71,12 @@ function GroupTable({ groups, ofTopic = false }: { groups: readonly GroupRow[]; 
   );
 }
 
-interface GroupsAndQueues {
-  groups: readonly GroupRow[];
-  queues: readonly QueueRow[];
-}
-
-/** All of them, or those of a topic. */
-export async function getGroupsAndQueues(signal: AbortSignal, topic?: string): Promise<GroupsAndQueues> {
-  const groups = await getGroups(signal, topic);
-  return { groups, queues: groups.some((row) => row.type === "share") ? await getQueues(signal, topic) : [] };
-}
-
-/** A group that has queues is shown by them. */
-export function GroupTables({ groups, queues, ofTopic = false }: GroupsAndQueues & { ofTopic?: boolean }) {
-  const working = new Set(queues.map((row) => row.group));
-  const others = groups.filter((row) => !working.has(row.group));
-  if (queues.length === 0) return <GroupTable groups={others} ofTopic={ofTopic} />;
-  return (
-    <>
-      <QueueTable queues={queues} />
-      {others.length > 0 && (
-        <div class="part">
-          <GroupTable groups={others} ofTopic={ofTopic} />
-        </div>
-      )}
-    </>
-  );
-}
-
 export function Groups() {
-  const { data, error, reload } = useResource("groups", (signal) => getGroupsAndQueues(signal), REFRESH_MS);
+  const { data, error, reload } = useResource("groups", (signal) => getGroups(signal), REFRESH_MS);
   const search = useSignal("");
   const wanted = search.value.trim().toLowerCase();
-  const matches = (row: { group: string }) => row.group.toLowerCase().includes(wanted);
-  const groups = data.value?.groups ?? null;
-  const found = groups?.filter(matches) ?? [];
+  const groups = data.value;
+  const found = groups?.filter((row) => row.group.toLowerCase().includes(wanted)) ?? [];
   return (
     <Page title="Groups" facts={groups && groups.length > 0 && <span>{plural(groups.length, "group")}</span>}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
@@ -122,7 +91,7 @@ export function Groups() {
               <p class="mono">{search}</p>
             </Empty>
           )}
-          {found.length > 0 && <GroupTables groups={found} queues={data.value!.queues.filter(matches)} />}
+          {found.length > 0 && <GroupTable groups={found} />}
         </>
       )}
       {groups?.length === 0 && <NoGroups />}

@@ -1,4 +1,4 @@
-/** What the broker does right now and did in the last minutes. */
+/** What needs attention, and what the broker does right now and did in the last minutes. */
 
 import type { Broker, Histogram, Statistics } from "../api/types";
 import { consumeCommands, produceCommands } from "../commands";
@@ -11,6 +11,7 @@ import { Chart, type Line } from "../ui/chart";
 import { Commands, type Client } from "../ui/copy";
 import { Badge, Facts, Notice, Page, Waiting, type Tone } from "../ui/page";
 import { Panel } from "../ui/panel";
+import { Attention } from "./attention";
 import { BackupFact, BackupProblem } from "./backup";
 
 /** Headline rates are taken over this time, so that they can be read. */
@@ -24,6 +25,7 @@ export function Overview() {
   if (hidden.value !== null) {
     return (
       <Page title="Overview">
+        <Attention />
         <Notice tone="warn">{hidden.value}</Notice>
       </Page>
     );
@@ -38,7 +40,7 @@ export function Overview() {
   return (
     <Page title="Overview" facts={<BrokerFacts facts={facts} />}>
       {facts.backup && <BackupProblem backup={facts.backup} />}
-      {facts.topic_count === 0 && <FirstMessage />}
+      {facts.topic_count === 0 ? <FirstMessage /> : <Attention />}
       <div class="panels">
         <Appends looks={looks} />
         <Reads looks={looks} />

@@ -1,13 +1,13 @@
 /** All topics: found by a part of their name, in any order. */
 
 import { useComputed, useSignal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { getTopics } from "../api/broker";
 import { produceCommands } from "../commands";
 import { bytes, compact, count, plural } from "../logic/format";
 import { sorted } from "../logic/sorting";
 import { TopicRates, type RatedTopic } from "../logic/topic-rates";
-import { useResource } from "../resource";
+import { useResource, useRested } from "../resource";
 import { go, link } from "../router";
 import { mayCreateTopics, none } from "../session";
 import { Button, SearchBox } from "../ui/controls";
@@ -17,8 +17,6 @@ import { Grid, type Column, type Sorting } from "../ui/grid";
 import { Badge, Empty, Page, Problem, Waiting } from "../ui/page";
 import { CreateTopic } from "./create-topic";
 
-/** Typing is not asking: the broker hears of a search when the keys have rested so long. */
-const REST_MS = 150;
 /** A list of this length is asked for again every few seconds; a longer one on request. */
 const LIVE_LENGTH = 1000;
 const LIVE_MS = 2000;
@@ -45,32 +43,27 @@ const SORT_KEYS: Record<string, (topic: RatedTopic) => string | number> = {
 
 export function Topics() {
   const search = useSignal("");
-  const asked = useSignal("");
+  const asked = useRested(search.value);
   const internal = useSignal(false);
   const creating = useSignal(false);
   const sorting = useSignal<Sorting>({ column: "name", descending: false });
   const long = useSignal(false);
   const rates = useRef(new TopicRates());
   const load = async (signal: AbortSignal) => {
-    const { topics, total } = await getTopics(asked.value, internal.value, signal);
+    const { topics, total } = await getTopics(asked, internal.value, signal);
     return { topics: rates.current.rated(topics, Date.now()), total };
   };
-  const list = useResource(`${asked.value} ${internal.value}`, load, long.value ? undefined : LIVE_MS);
+  const list = useResource(`${asked} ${internal.value}`, load, long.value ? undefined : LIVE_MS);
   const rows = useComputed(() =>
     sorted(list.data.value?.topics ?? [], SORT_KEYS[sorting.value.column]!, sorting.value.descending),
   );
   const total = list.data.value?.total;
   long.value = (total ?? 0) > LIVE_LENGTH;
 
-  useEffect(() => {
-    const timer = setTimeout(() => (asked.value = search.value.trim()), REST_MS);
-    return () => clearTimeout(timer);
-  }, [search.value]);
-
   return (
     <Page
       title="Topics"
-      facts={total !== undefined && <span>{asked.value ? `${count(total)} found` : total > 0 && plural(total, "topic")}</span>}
+      facts={total !== undefined && <span>{asked ? `${count(total)} found` : total > 0 && plural(total, "topic")}</span>}
       actions={
         mayCreateTopics() && (
           <Button look="primary" icon="plus" onClick={() => (creating.value = true)}>
@@ -111,7 +104,7 @@ export function Topics() {
           narrowRowHeight={62}
         />
       )}
-      {total === 0 && <NoTopics search={asked.value} onCreate={() => (creating.value = true)} />}
+      {total === 0 && <NoTopics search={asked} onCreate={() => (creating.value = true)} />}
       {creating.value && <CreateTopic onClose={() => (creating.value = false)} />}
     </Page>
   );

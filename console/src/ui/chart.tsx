@@ -1,13 +1,13 @@
-/** Lines over the last minutes. The pointer, or the arrow keys, ask what the values were at a moment. */
+/** Lines or stacked bars over the last minutes. The pointer, or the arrow keys, ask what the values were at a moment. */
 
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { areaPath, decades, linePath, nearest, spanOf, ticks, type Point } from "../logic/chart";
+import { areaPath, decades, linePath, nearest, spanOf, ticks, type Point, type Span } from "../logic/chart";
 import { clock, duration } from "../logic/format";
 
 export interface Line {
   name: string;
-  tone: "one" | "two" | "three";
+  tone: "one" | "two" | "three" | "bad";
   points: readonly Point[];
 }
 
@@ -22,30 +22,49 @@ interface ChartProps {
   unit?: "decimal" | "binary";
   /** Logarithmic where values lie far apart and each of them counts: an outlier does not flatten the rest. */
   scale?: "linear" | "logarithmic";
+  /** Draws the points as counts, in stacked bars that start at their times. */
+  bars?: Span & { width_ms: number };
+  /** Shown at the end of the legend. */
+  note?: string;
 }
 
 const HEIGHT = 148;
 const TOP = 8;
 const BOTTOM = 22;
 const LEFT = 56;
+/** How much of its place a bar fills. */
+const BAR_SHARE = 0.72;
+/** One failure among thousands is still visible. */
+const BAR_HEIGHT_MIN = 1.5;
 
-export function Chart({ title, lines, times, format, least, unit, scale }: ChartProps) {
+export function Chart({ title, lines, times, format, least, unit, scale, bars, note }: ChartProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useWidth(box);
   const cursor = useSignal<number | null>(null);
-  const now = times.at(-1) ?? 0;
-  const { span_ms, label_ms } = spanOf(now - (times[0] ?? now));
+  const width_ms = bars?.width_ms ?? 0;
+  const now = (times.at(-1) ?? 0) + width_ms;
+  const { span_ms, label_ms } = bars ?? spanOf(now - (times[0] ?? now));
+  /** The height of the first `count` lines on top of each other. */
+  const stacked = (count: number, index: number) => lines.slice(0, count).reduce((sum, line) => sum + (line.points[index] ?? 0), 0);
   const values = lines.flatMap((line) => line.points.filter((point) => point !== null && point > 0)) as number[];
-  const most = Math.max(least, ...values);
-  const steps = scale === "logarithmic" ? decades(Math.min(least / 10, ...values), most) : ticks(most, unit);
+  const most = Math.max(least, ...(bars ? times.map((_, index) => stacked(lines.length, index)) : values));
+  const steps = scale === "logarithmic" ? decades(Math.min(least / 10, ...values), most) : ticks(most, bars ? "whole" : unit);
   const x = (time: number) => LEFT + ((time - (now - span_ms)) / span_ms) * (width.value - LEFT - 1);
   const y = (value: number) => TOP + (1 - height(value, steps, scale)) * (HEIGHT - TOP - BOTTOM);
-  const at = (index: number) => x(times[index]!);
+  const at = (index: number) => x(times[index]! + width_ms / 2);
+  const barWidth = (x(width_ms) - x(0)) * BAR_SHARE;
+  const barsPath = (level: number) =>
+    times
+      .map((_, index) => {
+        const [foot, top] = [y(stacked(level, index)), y(stacked(level + 1, index))];
+        return top < foot ? `M${at(index) - barWidth / 2} ${foot}V${Math.min(top, foot - BAR_HEIGHT_MIN)}h${barWidth}V${foot}Z` : "";
+      })
+      .join("");
   const shown = cursor.value === null ? null : nearest(times, cursor.value);
 
   const point = (event: PointerEvent) => {
     const left = event.clientX - box.current!.getBoundingClientRect().left;
-    cursor.value = now - span_ms + ((left - LEFT) / (width.value - LEFT)) * span_ms;
+    cursor.value = now - span_ms + ((left - LEFT) / (width.value - LEFT)) * span_ms - width_ms / 2;
   };
   const step = (event: KeyboardEvent) => {
     const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
@@ -65,6 +84,7 @@ export function Chart({ title, lines, times, format, least, unit, scale }: Chart
           </span>
         ))}
         {shown !== null && <span class="legend-time">{clock(times[shown]!)}</span>}
+        {shown === null && note && <span class="legend-note">{note}</span>}
       </figcaption>
       <div
         ref={box}
@@ -91,14 +111,15 @@ export function Chart({ title, lines, times, format, least, unit, scale }: Chart
               {ago === 0 ? "now" : `−${ago < 120_000 ? `${ago / 1000} s` : duration(ago)}`}
             </text>
           ))}
-          {lines.map((line) => (
+          {lines.map((line, level) => (
             <g key={line.name} class={`tone-${line.tone}`}>
               {lines.length === 1 && <path class="chart-area" d={areaPath(line.points, at, y)} />}
-              <path class="chart-line" d={linePath(line.points, at, y)} />
+              {bars ? <path class="chart-bars" d={barsPath(level)} /> : <path class="chart-line" d={linePath(line.points, at, y)} />}
             </g>
           ))}
           {shown !== null && <line class="chart-cursor" x1={at(shown)} x2={at(shown)} y1={TOP} y2={HEIGHT - BOTTOM} />}
           {shown !== null &&
+            !bars &&
             lines.map((line) => {
               const value = line.points[shown];
               return typeof value === "number" ? (

@@ -3,6 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { words } from "../api/client";
+import { compact } from "../logic/format";
 import { Button } from "./controls";
 import { Icon, type IconName } from "./icon";
 
@@ -102,7 +103,7 @@ export function Waiting() {
 
 interface TabsProps {
   label: string;
-  tabs: { href: string; title: string; count?: number; current: boolean }[];
+  tabs: { href: string; title: string; count?: number | undefined; current: boolean }[];
 }
 
 export function Tabs({ label, tabs }: TabsProps) {
@@ -111,7 +112,7 @@ export function Tabs({ label, tabs }: TabsProps) {
       {tabs.map((tab) => (
         <a key={tab.href} href={tab.href} aria-current={tab.current ? "page" : undefined}>
           {tab.title}
-          {tab.count !== undefined && <span class="tab-count">{tab.count}</span>}
+          {tab.count !== undefined && <span class="tab-count">{compact(tab.count)}</span>}
         </a>
       ))}
     </nav>

@@ -85,6 +85,27 @@ test("a rule is added, changed and removed, and counts at once", async () => {
   await page.getByText("No rules yet").waitFor();
 });
 
+test("a rule for a subject lets a user see its schema, and only that one", async () => {
+  await broker.call("POST", "/users", { user: "dave", password: PASSWORD }, HEADERS);
+  for (const subject of ["public", "secret"]) await broker.call("POST", `/subjects/${subject}/versions`, { schema: '"boolean"' }, HEADERS);
+  const { page } = await openAs("alice", "#/access/rules");
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("button", { name: "Add rule" }).click();
+  await dialog.getByLabel("User").fill("dave");
+  await dialog.getByLabel("With a").selectOption("subject");
+  await dialog.getByLabel("Name").fill("public");
+  await dialog.getByText("dave may read the subject public").waitFor();
+  await dialog.getByRole("button", { name: "Add" }).click();
+  await page.getByText("Rule added").waitFor();
+
+  const dave = await openAs("dave", "#/schemas");
+  await dave.page.getByText("1 subject", { exact: true }).waitFor();
+  await dave.rows("Subjects").getByText("public").click();
+  await dave.page.getByText('"boolean"').waitFor();
+  await dave.goto("#/schemas/secret");
+  await dave.page.getByRole("alert").getByText("may not describe subject:secret").waitFor();
+});
+
 test("a quota is added and removed", async () => {
   const view = await openAs("alice", "#/access/quotas");
   const { page } = view;

@@ -1,45 +1,102 @@
-import { expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { Broker } from "./support/broker";
-import { openConsole, PHONE } from "./support/console";
+import { type Console, openConsole, PHONE } from "./support/console";
 import { seedQueue } from "./support/seed";
 
-const QUEUE = "/groups/mailers/queues/emails";
 const MARKUP = '<img src=x onerror="globalThis.hacked = 1">';
 
+let broker: Broker;
+
+beforeAll(async () => {
+  broker = await Broker.start();
+});
+
+afterAll(() => broker.remove());
+
+/** Each test has a queue of its own. Returns its path in the API. */
+async function queueOn(topic: string): Promise<string> {
+  await seedQueue(broker, topic);
+  return `/groups/mailers/queues/${topic}`;
+}
+
+const click = ({ page }: Console, name: string) => page.getByRole("button", { name, exact: true }).click();
+
 test("the jobs of a queue are shown as text, retried and cancelled, and its settings changed", async () => {
-  const broker = await Broker.start();
-  onTestFinished(() => broker.remove());
-  await seedQueue(broker);
-  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${QUEUE}/take?worker=${encodeURIComponent(MARKUP)}&count=2`);
-  await broker.call("POST", `${QUEUE}/reject`, { receipt: taken.jobs[0]!.receipt, reason: MARKUP });
+  const queue = await queueOn("emails");
+  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?worker=${encodeURIComponent(MARKUP)}&count=2&lock_ms=3600000`);
+  await broker.call("POST", `${queue}/reject`, { receipt: taken.jobs[0]!.receipt, reason: `${MARKUP}\n  in ${MARKUP}` });
   const view = await openConsole({ url: broker.url });
   const { page } = view;
-  const click = (name: string) => page.getByRole("button", { name, exact: true }).click();
 
-  await view.goto("#/groups");
-  await page.getByRole("link", { name: "mailers on emails" }).click();
-  await click("Next");
+  await view.goto("#/queues");
+  await page.getByRole("link", { name: "emails for mailers" }).click();
+  await click(view, "Next");
   await expect.poll(() => view.rows("Jobs").count()).toBe(14);
-  await page.getByRole("link", { name: /^Dead/ }).click();
+  await page.getByRole("link", { name: /^Workers/ }).click();
   await page.getByRole("heading", { name: MARKUP }).waitFor();
-  await view.rows("Jobs").getByText(MARKUP).click();
-  await page.getByRole("dialog").getByText(MARKUP).waitFor();
-  await page.getByRole("dialog").getByRole("button", { name: "Retry job 0-12" }).click();
+  await page.getByRole("link", { name: /^Dead/ }).click();
+  await view.rows("Jobs").getByText(MARKUP, { exact: true }).click();
+  expect(await page.getByRole("dialog").locator(".failure pre").textContent()).toBe(`  in ${MARKUP}`);
+  await page.getByRole("dialog").getByRole("button", { name: /^Retry job/ }).click();
   await expect.poll(() => view.rows("Jobs").count()).toBe(7);
   expect(await view.complaints()).toEqual([]);
   for (const size of [PHONE, { width: 740, height: 860 }]) {
     await page.setViewportSize(size);
     await expect.poll(() => view.overhang()).toBeLessThanOrEqual(0);
   }
-  await click("Cancel all…");
-  await click("Cancel 7 jobs");
+  await click(view, "Cancel all…");
+  await click(view, "Cancel 7 jobs");
   await page.getByText("No job is dead.").waitFor();
-  expect(await broker.call("GET", QUEUE)).toMatchObject({ ready: 115, delayed: 13, running: 5, dead: 0 });
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 115, delayed: 13, running: 5, dead: 0 });
 
-  await click("Group settings");
+  await page.getByLabel("More actions").click();
+  await click(view, "Group settings");
   await page.getByRole("listitem").filter({ hasText: "share.delivery.count.limit" }).getByRole("button").click();
   await page.getByLabel("Value").fill("3");
   await page.keyboard.press("Enter");
   await page.getByText("set for this group").waitFor();
   expect(await page.evaluate(() => "hacked" in globalThis)).toBe(false);
+});
+
+test("the overview leads to dead jobs, a search narrows what is retried, and a link opens one job", async () => {
+  const queue = await queueOn("invoices");
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/");
+  await page.getByRole("link", { name: /^7 dead jobs invoices/ }).waitFor();
+  expect(await view.complaints()).toEqual([]);
+  await page.getByRole("link", { name: /^7 dead jobs invoices/ }).click();
+  await page.getByRole("region", { name: "History" }).getByText("8 failed").waitFor();
+  await page.getByRole("searchbox").fill("MAILBOX IS FULL");
+  await click(view, "Retry 2 jobs…");
+  await click(view, "Retry 2 jobs");
+  await page.getByText("No dead job contains this text.").waitFor();
+  expect(await broker.call("GET", queue)).toMatchObject({ dead: 5 });
+
+  await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-0"] });
+  await view.goto("#/groups/mailers/queues/invoices/dead?job=0-0"); // the older form of the address
+  await page.getByRole("dialog", { name: "Job 0-0" }).getByText("finished", { exact: true }).waitFor();
+});
+
+test("a queue is paused, resumed and given a rate limit, and shows priorities and schedules", async () => {
+  await broker.call("POST", "/topics/reports/records", { records: [{ value: "urgent", priority: 10 }] });
+  await broker.call("PUT", "/topics/reports/schedules/yearly", { value: "sales", every_ms: 365 * 86_400_000 });
+  const queue = "/groups/reporters/queues/reports";
+  await broker.call("PUT", queue);
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/queues/reporters/reports");
+  await view.rows("Jobs").getByText("priority 10").waitFor();
+  await click(view, "Pause");
+  await page.getByText("This queue is paused.").waitFor();
+  await page.getByLabel("More actions").click();
+  await click(view, "Rate limit…");
+  await page.getByLabel("Jobs per second").fill("0.5");
+  await page.keyboard.press("Enter");
+  await page.getByText("limited to 30/min").waitFor();
+  expect(await broker.call("GET", queue)).toMatchObject({ paused: true, rate_limit: 0.5 });
+  await click(view, "Resume");
+  await page.getByText("This queue is paused.").waitFor({ state: "detached" });
+  await page.getByRole("link", { name: "Schedules" }).click();
+  await view.rows("Schedules").getByText("every 365 d").waitFor();
 });

@@ -46,6 +46,32 @@ test("ten thousand topics are a list that scrolls, and are found by typing", asy
   await page.getByRole("heading", { name: "team-17.events.00777" }).waitFor();
 });
 
+test("a hundred thousand subjects are a list that asks only about the rows in sight", async () => {
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  // Registering them would take minutes.
+  await page.route("**/subjects", (route) => route.fulfill({ json: Array.from({ length: 100_000 }, (_, index) => `events.${index}-value`) }));
+  let asked = 0;
+  await page.route("**/versions/latest", (route) => route.fulfill({ json: { version: 3, id: (asked += 1) } }));
+  await view.goto("#/schemas");
+  await page.getByText("100,000 subjects").waitFor();
+  await page.getByRole("grid").focus();
+  await page.keyboard.press("End");
+  await view.rows("Subjects").filter({ hasText: "events.99999-value" }).getByText("version 3").waitFor();
+  expect(asked).toBeLessThan(200);
+  await page.getByRole("searchbox").fill("EVENTS.7777");
+  await expect.poll(() => view.rows("Subjects").count()).toBe(11);
+});
+
+test("a search goes on through pages in which the broker finds nothing", async () => {
+  await broker.call("POST", "/topics/team-01.events.00001/records", { records: Array.from({ length: 5000 }, (_, index) => ({ value: `job ${index}.` })) });
+  await broker.call("PUT", "/groups/workers/queues/team-01.events.00001");
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/queues/workers/team-01.events.00001?search=job+4999.");
+  await view.page.getByText("1 found", { exact: true }).waitFor();
+  await view.rows("Jobs").getByText("0-4999", { exact: true }).waitFor();
+});
+
 test("a tail of ten thousand messages per second is sampled, says so, and stays small", async () => {
   const view = await openConsole({ url: broker.url });
   const { page } = view;

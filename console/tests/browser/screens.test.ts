@@ -3,13 +3,15 @@ import { Broker } from "./support/broker";
 import { DESKTOP, openConsole, PHONE } from "./support/console";
 
 const SCREENS: [string, string, RegExp][] = [
-  ["overview", "#/", /Appended.*fdatasync.*Connections.*Disk/s],
+  ["overview", "#/", /attention.*Appended.*fdatasync.*Connections.*Disk/s],
   ["topics", "#/topics", /orders.*payments/s],
   ["messages", "#/topics/orders", /customer-10/],
   ["message of a plain topic", "#/topics/greetings", /hello number 799/],
   ["partitions", "#/topics/orders/partitions", /First offset.*Segments/s],
   ["groups of a topic", "#/topics/payments/groups", /billing.*Empty/s],
   ["settings of a topic", "#/topics/orders/settings", /retention\.ms.*30d.*set for this topic/s],
+  ["queues", "#/queues", /No queues yet.*take/s],
+  ["schemas", "#/schemas", /No schemas yet.*schema\.registry\.url=http/s],
   ["groups", "#/groups", /billing.*Empty/s],
   ["group", "#/groups/billing", /payments.*nobody/s],
   ["users", "#/access", /Authentication is disabled.*No users yet/s],

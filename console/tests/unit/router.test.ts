@@ -14,6 +14,11 @@ test("an address names a screen, whatever is in the names", () => {
   expect(parseRoute(link("groups", "<img> 100% ?&#")).path).toEqual(["groups", "<img> 100% ?&#"]);
 });
 
+test("an older link to a queue leads to the same screen", () => {
+  expect(parseRoute("#/groups/mailers/queues/emails/dead").path).toEqual(["queues", "mailers", "emails", "dead"]);
+  expect(parseRoute("#/groups/mailers/settings").path).toEqual(["groups", "mailers", "settings"]);
+});
+
 test("an address typed by hand never throws", () => {
   expect(parseRoute("#/groups/100%").path).toEqual(["groups", "100%"]);
   expect(parseRoute("").path).toEqual([]);

@@ -20,9 +20,9 @@ SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
 BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
-QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts")
+QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts", "registry.test.ts")
 """The files of console/tests/browser that `make test` runs."""
-SIZE_MAX = 65_000
+SIZE_MAX = 80_000
 """Bytes that a browser loads, compressed. Readers of a console on a slow line wait for each of them."""
 
 needs_node = pytest.mark.skipif(

@@ -10,6 +10,7 @@ const EMPTY: RuleForm = { permission: "allow", user: "", operation: "read", type
 const TYPES: readonly (readonly [ResourceType, string])[] = [
   ["topic", "Topic"],
   ["group", "Group"],
+  ["subject", "Schema subject"],
   ["cluster", "Cluster"],
   ["transactional_id", "Transactional id"],
 ];

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { getGroup } from "../../api/broker";
-import { Refusal } from "../../api/client";
+import { isMissing, Refusal } from "../../api/client";
 import { getQueuesOf } from "../../api/queues";
 import type { Group, GroupMember, GroupOffset, Queue } from "../../api/types";
 import { groupCommands } from "../../commands";
@@ -33,7 +33,7 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
   const resetting = useSignal(false);
   const deleting = useSignal(false);
   const group = data.value;
-  const missing = error.value instanceof Refusal && error.value.status === 404;
+  const missing = isMissing(error.value);
   const inUse = group !== null && (group.members.length > 0 || group.queues.some((queue) => queue.worker_count > 0));
   const isShare = group?.type === "share";
   const queued = group?.queues.flatMap(({ topic, partitions }) => partitions.map(({ partition }) => ({ topic, partition }))) ?? [];

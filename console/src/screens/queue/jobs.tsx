@@ -1,191 +1,225 @@
-/** The jobs of a queue in one state, a page at a time, with the buttons that retry and cancel them. */
+/** The jobs of a queue in one state, with a search and the buttons that retry and cancel them. */
 
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { useEffect, useRef } from "preact/hooks";
 import { words } from "../../api/client";
-import { changeJobs, getJobs, type JobAction } from "../../api/queues";
+import { changeJobs, type JobAction } from "../../api/queues";
 import type { Job, JobState, Queue } from "../../api/types";
-import { ago, count, plural, timestamp } from "../../logic/format";
-import { useResource } from "../../resource";
-import { Button } from "../../ui/controls";
-import { Dialog } from "../../ui/dialog";
-import { FormDialog } from "../../ui/form-dialog";
+import { ago, compact, count, plural, timestamp } from "../../logic/format";
+import { isJobId, partsOfError, priorityOf, taskOf } from "../../logic/jobs";
+import { useRested } from "../../resource";
+import { remember } from "../../router";
+import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
-import { Facts, Notice, Problem, Waiting } from "../../ui/page";
+import { Badge, Empty, Problem, Waiting } from "../../ui/page";
 import { say } from "../../ui/toast";
-import { Contents } from "../topic/message";
 import { Value } from "../topic/message-list";
+import { Marked } from "../topic/payload-view";
+import { JobDialog, TIMES } from "./job";
+import { ACTIONS, Confirm, verbOf, type Question } from "./job-actions";
+import { useJobPage, useJobSearch } from "./job-lists";
 
-const REFRESH_MS = 3000;
-
-const ABOUT: Record<JobState, { meaning: string; time: string; actions: JobAction[] }> = {
-  ready: { meaning: "These jobs wait for a worker, or for an earlier job with the same key.", time: "Ready since", actions: ["cancel"] },
-  delayed: { meaning: "These jobs wait for their due time or their next attempt.", time: "Due", actions: ["retry", "cancel"] },
-  running: { meaning: "Workers hold these jobs. If a lock expires, its job is retried.", time: "Started", actions: [] },
-  dead: { meaning: "These jobs were rejected or have failed their last attempt.", time: "Failed", actions: ["retry", "cancel"] },
+const PRIORITIES_SHOWN = 3;
+const MEANINGS: Record<JobState, string> = {
+  ready: "Ready jobs wait for a worker, or for an earlier job with the same key.",
+  delayed: "Delayed jobs wait for their due time or their next attempt.",
+  running: "Workers hold the running jobs. If a lock expires, its job is retried.",
+  dead: "Dead jobs were rejected or have failed their last attempt.",
 };
-
-/** A delayed job may never have been tried, so it is not "retried". */
-function verbOf(action: JobAction, state: JobState): string {
-  if (action === "cancel") return "Cancel";
-  return state === "dead" ? "Retry" : "Run";
-}
 
 interface JobsProps {
   queue: Queue;
   state: JobState;
+  /** The address can have a `search`, and the id of a `job` to open. */
+  query: URLSearchParams;
   mayChange: boolean;
   onChange: () => void;
 }
 
-export function Jobs({ queue, state, mayChange, onChange }: JobsProps) {
-  /** The id after which each page starts, up to the one that is shown. */
-  const cursors = useSignal<string[]>([""]);
-  const after = cursors.value.at(-1)!;
-  const { data, error, reload } = useResource(after, (signal) => getJobs(queue, state, after, signal), REFRESH_MS);
-  const open = useSignal<Job | null>(null);
-  const asking = useSignal<Question | null>(null);
-  const failure = useSignal<string | null>(null);
-  const page = data.value;
-  const actions = mayChange ? ABOUT[state].actions : [];
-  const changed = () => (reload(), onChange());
+export function Jobs({ query, ...props }: JobsProps) {
+  const text = useSignal(query.get("search") ?? "");
+  const search = useRested(text.value);
+  const open = useSignal(query.get("job"));
+  const applied = useRef(query);
+  useEffect(() => {
+    if (applied.current === query) return;
+    applied.current = query; // a link to this same tab was followed
+    text.value = query.get("search") ?? "";
+    open.value = query.get("job");
+  }, [query]);
+  useEffect(() => remember({ search, job: open.value ?? "" }), [search, open.value]);
 
-  const retry = async (job: Job) => {
-    try {
-      await changeJobs(queue, "retry", { ids: [job.id] });
-      say(`Job ${job.id} is ready`);
-    } catch (refusal) {
-      failure.value = words(refusal);
-    }
-    changed();
-  };
-  const act = (action: JobAction, job: Job | null) => {
-    open.value = failure.value = null;
-    if (action === "retry" && job !== null) void retry(job);
-    else asking.value = { action, job };
-  };
-  const buttons = (job: Job, look: "plain" | "quiet") =>
-    actions.map((action) => (
-      <Button key={action} look={look} onClick={() => act(action, job)}>
-        {verbOf(action, state)}
-        <span class={look === "quiet" ? "unseen" : undefined}> job {job.id}</span>
-      </Button>
-    ));
-
+  const list = { ...props, search, open: open.value, onOpen: (id: string | null) => (open.value = id) };
   return (
-    <>
-      <div class="toolbar">
-        <p class="toolbar-text quiet">{queue[state] === 0 ? `No job is ${state}.` : ABOUT[state].meaning}</p>
-        {queue[state] > 0 &&
-          actions.map((action) => (
-            <Button key={action} onClick={() => act(action, null)}>
-              {verbOf(action, state)} all…
-            </Button>
-          ))}
-      </div>
-      {failure.value !== null && <Problem error={failure.value} />}
-      {error.value !== null && <Problem error={error.value} onRetry={reload} />}
-      {page === null && error.value === null && <Waiting />}
-      {page && page.jobs.length > 0 && (
-        <Grid
-          name={`jobs grid-${state}`}
-          label="Jobs"
-          columns={columnsOf(state, (job) => buttons(job, "quiet"))}
-          rows={page.jobs}
-          keyOf={(job) => job.id}
-          onOpen={(job) => (open.value = job)}
-          narrowRowHeight={state === "ready" ? 62 : 80}
-        />
-      )}
-      {page && (page.next !== null || after !== "") && (
-        <div class="pager">
-          <Button disabled={after === ""} onClick={() => (cursors.value = cursors.value.slice(0, -1))}>
-            Previous
-          </Button>
-          <Button disabled={page.next === null || page.next === after} onClick={() => (cursors.value = [...cursors.value, page.next!])}>
-            Next
-          </Button>
-        </div>
-      )}
-      {open.value && (
-        <Dialog title={`Job ${open.value.id}`} look="wide" actions={actions.length > 0 && buttons(open.value, "plain")} onClose={() => (open.value = null)}>
-          <JobDetails job={open.value} />
-        </Dialog>
-      )}
-      {asking.value && <Confirm {...asking.value} queue={queue} state={state} onDone={changed} onClose={() => (asking.value = null)} />}
-    </>
-  );
-}
-
-function columnsOf(state: JobState, buttons: (job: Job) => ComponentChildren): Column<Job>[] {
-  const error: Column<Job> = { title: "Last error", name: "note", cell: (job) => job.error ?? <span class="none">–</span> };
-  const worker: Column<Job> = { title: "Worker", name: "note", cell: (job) => job.worker };
-  return [
-    { title: "Job", name: "id", cell: (job) => job.id },
-    { title: "Value", name: "value", cell: (job) => (job.record ? <Value record={job.record} search="" /> : <span class="none">no longer stored</span>) },
-    state === "running" ? worker : error,
-    { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
-    { title: ABOUT[state].time, name: "time", end: true, cell: ({ time_ms }) => time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, Date.now())}</time> },
-    ...(state === "running" ? [] : [{ title: "Actions", name: "actions", end: true, untitled: true, cell: buttons }]),
-  ];
-}
-
-function JobDetails({ job }: { job: Job }) {
-  const when = (time_ms: number | null) => time_ms && `${timestamp(time_ms)} (${ago(time_ms, Date.now())})`;
-  const facts: [string, ComponentChildren][] = [
-    ["Attempts", count(job.attempts)],
-    [ABOUT[job.state].time, when(job.time_ms)],
-    ["Worker", job.worker],
-    ["Lock expires", when(job.lock_expires_ms)],
-  ];
-  return (
-    <div class="message">
-      <Facts facts={facts.filter(([, value]) => value)} />
-      {job.error !== null && (
-        <section>
-          <header class="part-head">
-            <h3>Last error</h3>
-          </header>
-          <p class="payload">{job.error}</p>
-        </section>
-      )}
-      {job.record ? <Contents record={job.record} /> : <Notice>Its message is no longer stored.</Notice>}
+    <div class="jobs">
+      <SearchBox label="Search jobs" hint="Search by id, content or error" value={text.value} onInput={(value) => (text.value = value)} />
+      {search === "" ? <AllJobs {...list} /> : <FoundJobs {...list} />}
     </div>
   );
 }
 
-interface Question {
-  action: JobAction;
-  /** Null for all jobs in the state. */
-  job: Job | null;
+interface ListProps extends Omit<JobsProps, "query"> {
+  search: string;
+  open: string | null;
+  onOpen: (id: string | null) => void;
 }
 
-interface ConfirmProps extends Question {
-  queue: Queue;
-  state: JobState;
-  onDone: () => void;
-  onClose: () => void;
-}
-
-function Confirm({ action, job, queue, state, onDone, onClose }: ConfirmProps) {
-  const what = job ? `job ${job.id}` : `all ${state} jobs`;
-  const verb = verbOf(action, state);
+function AllJobs(props: ListProps) {
+  const { queue, state, onChange } = props;
+  const { jobs, error, reload, previous, next } = useJobPage(queue, state);
   return (
-    <FormDialog
-      title={`${verb} ${what}?`}
-      action={`${verb} ${job ? what : plural(queue[state], "job")}`}
-      dismiss="Close"
-      danger={action === "cancel"}
-      submit={() => changeJobs(queue, action, job ? { ids: [job.id] } : { states: [state] })}
-      done={action === "cancel" ? `Cancelled ${what}` : `Made ${what} ready`}
-      onDone={onDone}
-      onClose={onClose}
-    >
-      {action === "cancel" ? (
-        <p>The workers of this group will never get {job ? "it" : "them"}. No messages are deleted, and other groups are not affected.</p>
-      ) : (
-        <p>They become ready now{state === "dead" && ", and start again with their first attempt"}. Other groups are not affected.</p>
+    <JobList {...props} jobs={jobs ?? []} status={state === "ready" && <Priorities queue={queue} />} onChanged={() => (reload(), onChange())}>
+      {error !== null && <Problem error={error} onRetry={reload} />}
+      {jobs === null && error === null && <Waiting />}
+      {jobs?.length === 0 && !previous && (
+        <Empty icon="queues" title={`No job is ${state}.`}>
+          <p>{MEANINGS[state]}</p>
+        </Empty>
       )}
-    </FormDialog>
+      {(previous || next) && (
+        <div class="pager">
+          <Button disabled={!previous} onClick={() => previous?.()}>
+            Previous
+          </Button>
+          <Button disabled={!next} onClick={() => next?.()}>
+            Next
+          </Button>
+        </div>
+      )}
+    </JobList>
   );
+}
+
+/** The list is in the order of the topic, so urgent jobs may be on a later page. */
+function Priorities({ queue: { priorities } }: { queue: Queue }) {
+  return (
+    <>
+      {priorities.slice(0, PRIORITIES_SHOWN).map(({ priority, ready }) => (
+        <span key={priority} class="chip">
+          <b>{compact(ready)}</b> with priority {priority}
+        </span>
+      ))}
+      {priorities.length > PRIORITIES_SHOWN && <span class="quiet">and {plural(priorities.length - PRIORITIES_SHOWN, "lower priority", "lower priorities")}</span>}
+    </>
+  );
+}
+
+function FoundJobs(props: ListProps) {
+  const { queue, state, search, onOpen, onChange } = props;
+  const { jobs, after, isRunning, error, restart, resume, stop, drop } = useJobSearch(queue, state, search);
+  const status = (
+    <>
+      {isJobId(search) && <Button onClick={() => onOpen(search)}>Open job {search}</Button>}
+      <span role="status" class="quiet">
+        {count(jobs.length)} found{isRunning ? ", searching…" : after !== null && " so far"}
+      </span>
+      <Button look="quiet" onClick={isRunning ? stop : after === null ? restart : resume}>
+        {isRunning ? "Stop" : after === null ? "Search again" : "Find more"}
+      </Button>
+    </>
+  );
+  return (
+    <JobList {...props} jobs={jobs} status={status} onChanged={(ids) => (drop(new Set(ids)), onChange())}>
+      {error !== null && <Problem error={error} onRetry={resume} />}
+      {jobs.length === 0 && after === null && (
+        <Empty icon="search" title={`No ${state} job contains this text.`}>
+          <p>The search looks at ids, keys, values, headers and errors.</p>
+        </Empty>
+      )}
+    </JobList>
+  );
+}
+
+interface JobListProps extends ListProps {
+  jobs: Job[];
+  /** Shown beside the search box. */
+  status?: ComponentChildren;
+  /** Called with the ids of the jobs that were retried or cancelled, or with null for all jobs. */
+  onChanged: (ids: string[] | null) => void;
+  /** Shown below the table. */
+  children: ComponentChildren;
+}
+
+function JobList({ queue, state, search, jobs, status, mayChange, open, onOpen, onChanged, children }: JobListProps) {
+  const asking = useSignal<Question | null>(null);
+  const failure = useSignal<unknown>(null);
+
+  const act = async (action: JobAction, state: JobState, ids: string[] | null) => {
+    onOpen(null);
+    failure.value = null;
+    if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids });
+    try {
+      say((await changeJobs(queue, action, { ids })) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${state}`);
+      onChanged(ids);
+    } catch (refusal) {
+      failure.value = words(refusal);
+    }
+  };
+  const buttons = (job: Job, look: "plain" | "quiet") =>
+    (mayChange ? ACTIONS[job.state] : []).map((action) => (
+      <Button key={action} look={look} onClick={() => void act(action, job.state as JobState, [job.id])}>
+        {verbOf(action, job.state)}
+        <span class={look === "quiet" ? "unseen" : undefined}> job {job.id}</span>
+      </Button>
+    ));
+  const question = asking.value;
+
+  return (
+    <>
+      <div class="jobs-status">{status}</div>
+      <div class="actions">
+        {mayChange &&
+          jobs.length > 0 &&
+          ACTIONS[state].map((action) => (
+            <Button key={action} onClick={() => void act(action, state, search ? jobs.map((job) => job.id) : null)}>
+              {verbOf(action, state)} {search ? plural(jobs.length, "job") : "all"}…
+            </Button>
+          ))}
+      </div>
+      <div class="jobs-list">
+        {failure.value !== null && <Problem error={failure.value} />}
+        {jobs.length > 0 && (
+          <Grid
+            name={`jobs grid-${state}`}
+            label="Jobs"
+            columns={columnsOf(state, search, (job) => buttons(job, "quiet"))}
+            rows={jobs}
+            keyOf={(job) => job.id}
+            onOpen={(job) => onOpen(job.id)}
+            narrowRowHeight={state === "ready" ? 62 : 80}
+          />
+        )}
+        {children}
+      </div>
+      {open !== null && isJobId(open) && (
+        <JobDialog key={open} queue={queue} id={open} listed={jobs.find((job) => job.id === open)} buttons={(job) => buttons(job, "plain")} onClose={() => onOpen(null)} />
+      )}
+      {question && <Confirm {...question} queue={queue} onDone={() => onChanged(question.ids)} onClose={() => (asking.value = null)} />}
+    </>
+  );
+}
+
+function columnsOf(state: JobState, search: string, buttons: (job: Job) => ComponentChildren): Column<Job>[] {
+  const error: Column<Job> = {
+    title: "Last error",
+    name: "note",
+    cell: (job) => (job.error === null ? <span class="none">–</span> : <Marked text={partsOfError(job.error).summary} found={search} />),
+  };
+  const worker: Column<Job> = { title: "Worker", name: "note", cell: (job) => job.worker };
+  const value = (job: Job) => (
+    <>
+      {priorityOf(job) !== 0 && <Badge tone={priorityOf(job) > 0 ? "accent" : "plain"}>priority {priorityOf(job)}</Badge>}
+      {taskOf(job) && <b>{taskOf(job)} </b>}
+      {job.record ? <Value record={job.record} search={search} /> : <span class="none">no longer stored</span>}
+    </>
+  );
+  return [
+    { title: "Job", name: "id", cell: (job) => job.id },
+    { title: "Value", name: "value", cell: value },
+    state === "running" ? worker : error,
+    { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
+    { title: TIMES[state], name: "time", end: true, cell: ({ time_ms }) => time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, Date.now())}</time> },
+    ...(state === "running" ? [] : [{ title: "Actions", name: "actions", end: true, untitled: true, cell: buttons }]),
+  ];
 }

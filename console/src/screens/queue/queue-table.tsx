@@ -4,6 +4,7 @@ import { useSignal } from "@preact/signals";
 import type { QueueName } from "../../api/queues";
 import type { JobState, QueueRow } from "../../api/types";
 import { compact, count, duration } from "../../logic/format";
+import { rateText } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";
 import { go, link } from "../../router";
 import { Figure } from "../../ui/figure";
@@ -13,9 +14,9 @@ import { Badge } from "../../ui/page";
 export const STATES: Record<JobState, string> = { ready: "Ready", delayed: "Delayed", running: "Running", dead: "Dead" };
 export const JOB_STATES = Object.keys(STATES) as JobState[];
 
-/** Without a state, the page opens at the ready jobs. */
-export function queueLink({ group, topic }: QueueName, state?: JobState): string {
-  return link("groups", group, "queues", topic, ...(state ? [state] : []));
+/** Without a tab, the page opens at the ready jobs. */
+export function queueLink({ group, topic }: QueueName, tab?: string): string {
+  return link("queues", group, topic, ...(tab ? [tab] : []));
 }
 
 const COLUMNS: Column<QueueRow>[] = [
@@ -26,8 +27,10 @@ const COLUMNS: Column<QueueRow>[] = [
     cell: (row) => (
       <>
         <a class="name" href={queueLink(row)} tabIndex={-1}>
-          {row.group} <span class="quiet">on</span> {row.topic}
+          {row.topic} <span class="quiet">for {row.group}</span>
         </a>
+        {row.paused && <Badge tone="warn">paused</Badge>}
+        {row.rate_limit !== null && <Badge title="The rate limit">at most {rateText(row.rate_limit)}</Badge>}
         {row.problems.length > 0 && (
           <Badge tone="warn" title={row.problems.join("\n")}>
             problem
@@ -55,7 +58,7 @@ const COLUMNS: Column<QueueRow>[] = [
   { title: "Workers", name: "workers", end: true, sortable: true, cell: (row) => <Figure value={row.worker_count} show={count} /> },
 ];
 
-const keyOf = (row: QueueRow) => `${row.group} ${row.topic}`;
+const keyOf = (row: QueueRow) => `${row.topic} ${row.group}`;
 
 const SORT_KEYS: Record<string, (row: QueueRow) => string | number> = {
   name: keyOf,

@@ -1,37 +1,46 @@
-/** One queue: its jobs by state, its problems and its workers. */
+/** One queue: its history, its jobs by state, its workers and its schedules. */
 
 import { getGroup } from "../../api/broker";
-import { Refusal } from "../../api/client";
+import { isMissing, Refusal } from "../../api/client";
 import { getQueue, type QueueName } from "../../api/queues";
 import type { Queue, QueueWorker } from "../../api/types";
 import { count, duration, plural } from "../../logic/format";
+import { rateText } from "../../logic/jobs";
 import { useResource } from "../../resource";
-import { go, link } from "../../router";
-import { Button } from "../../ui/controls";
-import { Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
+import { link } from "../../router";
+import { Badge, Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
+import { Schedules } from "../topic/schedules";
+import { QueueControls } from "./controls";
+import { History } from "./history";
 import { Jobs } from "./jobs";
 import { JOB_STATES, queueLink, STATES } from "./queue-table";
 
 const REFRESH_MS = 2000;
 const WORKERS_SHOWN = 200;
+const TABS = { ...STATES, workers: "Workers", schedules: "Schedules" };
 
-export function QueueScreen({ group, topic, tab }: QueueName & { tab: string | undefined }) {
+interface QueueProps extends QueueName {
+  tab: string | undefined;
+  query: URLSearchParams;
+}
+
+export function QueueScreen({ group, topic, tab, query }: QueueProps) {
   const { data, error, reload } = useResource(`${group} ${topic}`, (signal) => getQueue({ group, topic }, signal), REFRESH_MS);
-  const operations = useResource(group, (signal) => getGroup(group, signal)).data.value?.operations ?? [];
   const queue = data.value;
-  const state = JOB_STATES.find((each) => each === tab) ?? "ready";
-  const missing = error.value instanceof Refusal && error.value.status === 404;
+  // The group may come into being while this page is open.
+  const operations = useResource(`${group} ${queue !== null}`, (signal) => getGroup(group, signal)).data.value?.operations ?? [];
+  const missing = isMissing(error.value);
+  const tabs = Object.keys(TABS) as (keyof typeof TABS)[];
+  const shown = tabs.find((each) => each === tab) ?? "ready";
   return (
     <Page
       title={topic}
-      above={{ title: group, href: link("groups", group) }}
+      above={{ title: "Queues", href: link("queues") }}
       facts={queue && !missing && <QueueFacts queue={queue} />}
-      actions={
-        operations.includes("describe_configs") && <Button onClick={() => go(link("groups", group, "settings"))}>Group settings</Button>
-      }
+      actions={queue && !missing && <QueueControls queue={queue} operations={operations} onChange={reload} />}
     >
       {missing && (
-        <Empty icon="groups" title="There is no such queue.">
+        <Empty icon="queues" title="There is no such queue.">
           <p>It or its topic may have been deleted. A group's first worker creates its queue.</p>
         </Empty>
       )}
@@ -39,17 +48,27 @@ export function QueueScreen({ group, topic, tab }: QueueName & { tab: string | u
       {!queue && error.value === null && <Waiting />}
       {queue && !missing && (
         <div class="queue">
+          {queue.paused && <Notice tone="warn">This queue is paused. It accepts new jobs and lets running ones finish, but starts none.</Notice>}
           {queue.problems.map((problem) => (
             <Notice key={problem} tone="warn">
               <p class="sentence">{problem}</p>
             </Notice>
           ))}
+          <History queue={queue} />
           <Tabs
-            label="States of jobs"
-            tabs={JOB_STATES.map((each) => ({ href: queueLink(queue, each), title: STATES[each], count: queue[each], current: each === state }))}
+            label="Parts of the queue"
+            tabs={tabs.map((each) => ({
+              href: queueLink(queue, each),
+              title: TABS[each],
+              count: each === "schedules" ? undefined : queue[each === "workers" ? "worker_count" : each],
+              current: each === shown,
+            }))}
           />
-          <Jobs key={state} queue={queue} state={state} mayChange={operations.includes("read")} onChange={reload} />
-          <Workers workers={queue.workers} />
+          {shown === "workers" && <Workers workers={queue.workers} />}
+          {shown === "schedules" && <Schedules topic={topic} />}
+          {JOB_STATES.map(
+            (state) => state === shown && <Jobs key={state} queue={queue} state={state} query={query} mayChange={operations.includes("read")} onChange={reload} />,
+          )}
         </div>
       )}
     </Page>
@@ -59,25 +78,30 @@ export function QueueScreen({ group, topic, tab }: QueueName & { tab: string | u
 function QueueFacts({ queue }: { queue: Queue }) {
   return (
     <>
-      <span>{plural(queue.worker_count, "worker")}</span>
+      {queue.paused && <Badge tone="warn">paused</Badge>}
+      <a href={link("groups", queue.group)}>group {queue.group}</a>
+      {queue.rate_limit !== null && <span>limited to {rateText(queue.rate_limit)}</span>}
       {queue.oldest_ready_ms !== null && <span>longest wait {duration(Date.now() - queue.oldest_ready_ms)}</span>}
       <a href={link("topics", queue.topic)}>topic</a>
-      {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>dead-letter topic</a>}
+      {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>dead letters</a>}
     </>
   );
 }
 
 function Workers({ workers }: { workers: QueueWorker[] }) {
+  if (workers.length === 0) {
+    return (
+      <Empty icon="user" title="No workers">
+        <p>A worker is listed here while it holds a job or waits for one.</p>
+      </Empty>
+    );
+  }
   return (
-    <section class="part">
-      <h2>
-        Workers <span class="tab-count">{workers.length}</span>
-      </h2>
-      {workers.length === 0 && <p class="quiet">No worker holds a job or waits for one.</p>}
+    <>
       <ul class="members workers">
         {workers.slice(0, WORKERS_SHOWN).map((worker) => (
           <li key={worker.name} class="panel member">
-            <h3>{worker.name}</h3>
+            <h2>{worker.name}</h2>
             <p class="quiet">
               {worker.since_ms === null ? "waiting for a job" : `${plural(worker.running, "job")} for ${duration(Date.now() - worker.since_ms)}`}
             </p>
@@ -85,6 +109,6 @@ function Workers({ workers }: { workers: QueueWorker[] }) {
         ))}
       </ul>
       {workers.length > WORKERS_SHOWN && <p class="quiet">and {count(workers.length - WORKERS_SHOWN)} more</p>}
-    </section>
+    </>
   );
 }

@@ -1,11 +1,10 @@
 /** The schedules that send periodic messages to a topic. */
 
 import { getSchedules, type Schedule } from "../../api/schedules";
-import type { Topic } from "../../api/types";
 import { duration, timestamp } from "../../logic/format";
 import { useResource } from "../../resource";
 import { Grid, type Column } from "../../ui/grid";
-import { Badge, Empty, Problem, Waiting } from "../../ui/page";
+import { Badge, Empty, Notice, Problem, Waiting } from "../../ui/page";
 
 const REFRESH_MS = 3000;
 
@@ -43,14 +42,30 @@ const COLUMNS: Column<Schedule>[] = [
   { title: "Owner", name: "owner", cell: (row) => row.owner.replace(/^User:/, "") },
 ];
 
-export function Schedules({ topic }: { topic: Topic }) {
-  const { data, error, reload } = useResource(topic.name, (signal) => getSchedules(topic.name, signal), REFRESH_MS);
+export function Schedules({ topic }: { topic: string }) {
+  const { data, error, reload } = useResource(topic, (signal) => getSchedules(signal, topic), REFRESH_MS);
   const rows = data.value;
   if (error.value !== null) return <Problem error={error.value} onRetry={reload} />;
   if (rows === null) return <Waiting />;
-  if (rows.length > 0) return <Grid name="schedules" label="Schedules" columns={COLUMNS} rows={rows} keyOf={(row) => row.name} />;
+  if (rows.length === 0) return <NoSchedules />;
+  const held = rows.find((row) => row.problem !== null);
   return (
-    <Empty icon="topics" title="This topic has no schedules">
+    <>
+      {held && (
+        <Notice tone="warn">
+          <p>
+            <b>{held.name}</b> is held up: {held.problem}
+          </p>
+        </Notice>
+      )}
+      <Grid name="schedules" label="Schedules" columns={COLUMNS} rows={rows} keyOf={(row) => row.name} />
+    </>
+  );
+}
+
+function NoSchedules() {
+  return (
+    <Empty icon="clock" title="This topic has no schedules">
       <p>
         A schedule sends a message at regular times. Create one with <span class="mono">logmq schedule set</span>.
       </p>

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { useRef } from "preact/hooks";
 import { getTopic } from "../../api/broker";
-import { Refusal } from "../../api/client";
+import { isMissing, Refusal } from "../../api/client";
 import type { Topic } from "../../api/types";
 import { bytes, compact, plural } from "../../logic/format";
 import { messageCount } from "../../logic/lag";
@@ -15,6 +15,7 @@ import { Menu, type MenuItem } from "../../ui/menu";
 import { Badge, Empty, Page, Problem, Tabs, Waiting } from "../../ui/page";
 import { CreateTopic } from "../create-topic";
 import { OpenTransactions } from "../open-transactions";
+import { TopicSchemas } from "../registry/topic-schemas";
 import { CompactedBadge, FormatBadge } from "../topics";
 import { ConvertTopic } from "./convert-topic";
 import { CopyTopic } from "./copy-topic";
@@ -41,7 +42,7 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
   const asking = useSignal<Asking | null>(null);
   const emptied = useSignal(0);
   const topic = data.value;
-  const missing = error.value instanceof Refusal && error.value.status === 404;
+  const missing = isMissing(error.value);
   const close = () => (asking.value = null);
   return (
     <Page
@@ -81,13 +82,15 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
               },
               { href: link("topics", name, "groups"), title: "Groups", current: tab === "groups" },
               { href: link("topics", name, "schedules"), title: "Schedules", current: tab === "schedules" },
+              { href: link("topics", name, "schemas"), title: "Schemas", current: tab === "schemas" },
               { href: link("topics", name, "settings"), title: "Settings", current: tab === "settings" },
             ]}
           />
           {tab === "messages" && <Messages key={`${visit} ${emptied.value}`} topic={topic} query={query} onDraft={(value) => (draft.value = value)} />}
           {tab === "partitions" && <Partitions topic={topic} onChange={reload} />}
           {tab === "groups" && <Readers topic={topic} />}
-          {tab === "schedules" && <Schedules topic={topic} />}
+          {tab === "schedules" && <Schedules topic={name} />}
+          {tab === "schemas" && <TopicSchemas topic={name} />}
           {tab === "settings" && <TopicSettings topic={topic} onChange={reload} />}
         </>
       )}

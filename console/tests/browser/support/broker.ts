@@ -68,16 +68,8 @@ export class Broker {
     rmSync(this.directory, { recursive: true, force: true });
   }
 
-  /** A call of the HTTP API; the answer's JSON. */
-  async call<T = unknown>(method: string, path: string, body?: unknown, headers: Record<string, string> = {}): Promise<T> {
-    const response = await fetch(this.url + path, {
-      method,
-      ...(body === undefined ? {} : { body: JSON.stringify(body) }),
-      headers: { "Content-Type": "application/json", ...headers },
-    });
-    const text = await response.text();
-    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
-    return (text ? JSON.parse(text) : null) as T;
+  call<T = unknown>(method: string, path: string, body?: unknown, headers: Record<string, string> = {}): Promise<T> {
+    return callAt(this.url, method, path, body, headers);
   }
 
   /** Lines of the text protocol, as nc would send them. */
@@ -87,6 +79,21 @@ export class Broker {
     socket.end(`${lines.join("\n")}\nQUIT\n`);
     await once(socket, "close");
   }
+}
+
+/** A broker that may have been started by another process. */
+export type Api = Pick<Broker, "call">;
+
+/** A call of the HTTP API; the answer's JSON. */
+export async function callAt<T>(url: string, method: string, path: string, body?: unknown, headers: Record<string, string> = {}): Promise<T> {
+  const response = await fetch(url + path, {
+    method,
+    ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+    headers: { "Content-Type": "application/json", ...headers },
+  });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
+  return (text ? JSON.parse(text) : null) as T;
 }
 
 /** Waits for the banner. Throws with what was printed instead. */

@@ -2,7 +2,7 @@
 
 import { spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
-import { type Broker, PYTHON, REPOSITORY } from "./broker";
+import { type Api, type Broker, PYTHON, REPOSITORY } from "./broker";
 
 const CITIES = ["Lisboa", "Kraków", "Graz", "Utrecht", "Bergen", "Nantes"];
 const STATES = ["placed", "paid", "shipped"];
@@ -92,21 +92,62 @@ async function seedGroups(broker: Broker): Promise<void> {
   await commit("page-view-stats", "page-views", [700, 650, 610, 720, 690, 640, 700, 655]);
 }
 
+const TEMPLATE_ERROR = `UndefinedError: 'total' is undefined
+Traceback (most recent call last):
+  File "/app/shop/mail.py", line 41, in deliver
+    body = render("invoice.html", job.value)
+           ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
+  File "/app/shop/templates.py", line 18, in render
+    return environment.get_template(name).render(fields)
+           ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
+  File "/app/shop/templates/invoice.html", line 12, in top-level template code
+    <td>{{ total | money }}</td>
+jinja2.exceptions.UndefinedError: 'total' is undefined`;
+
 /** A queue with jobs in every state, on a topic of its own. */
-export async function seedQueue(broker: Broker): Promise<void> {
-  const queue = "/groups/mailers/queues/emails";
+export async function seedQueue(broker: Api, topic = "emails"): Promise<void> {
+  const queue = `/groups/mailers/queues/${topic}`;
   const names = ["ada", "grace", "linus", "barbara", "edsger", "margaret", "dennis", "radia"];
   const email = (index: number) => ({ key: names[index % 8], value: { to: `${names[index % 8]}@example.com`, invoice: 7000 + index } });
-  await produce(broker, "emails", Array.from({ length: 140 }, (_, index) => ({ ...email(index), delay_ms: index < 128 ? 0 : index * 60_000 })));
+  await produce(broker, topic, Array.from({ length: 140 }, (_, index) => ({ ...email(index), delay_ms: index < 128 ? 0 : index * 60_000 })));
   const take = async (worker: string) =>
     (await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?worker=${worker}&lock_ms=3600000`)).jobs[0]!.receipt;
-  const reasons = ["550 mailbox does not exist", "552 mailbox is full", "TemplateError: 'total' is undefined"];
+  const reasons = ["550 mailbox does not exist", "552 mailbox is full", TEMPLATE_ERROR];
   for (let index = 0; index < 7; index += 1) await broker.call("POST", `${queue}/reject`, { receipt: await take("mail-1"), reason: reasons[index % 3] });
   await broker.call("POST", `${queue}/retry`, { receipt: await take("mail-1"), reason: "421 try again later", delay_ms: 600_000 });
   for (const worker of ["mail-1", "mail-1", "mail-2", "mail-3"]) await take(worker);
 }
 
-async function produce(broker: Broker, topic: string, records: unknown[]): Promise<void> {
+/** Register an Avro schema. */
+export async function register(broker: Api, subject: string, schema: unknown, references: unknown[] = []): Promise<void> {
+  await broker.call("POST", `/subjects/${encodeURIComponent(subject)}/versions`, { schema: JSON.stringify(schema), references });
+}
+
+/** Three versions of the schema of orders, the last of which refers to another subject. */
+export async function seedRegistry(broker: Api): Promise<void> {
+  const record = (name: string, fields: unknown[]) => ({ type: "record", name, namespace: "shop", fields });
+  const text = (name: string) => ({ name, type: "string" });
+  const optional = (name: string, type: string) => ({ name, type: ["null", type], default: null });
+  const order = (total: string, ...more: unknown[]) =>
+    record("Order", [
+      { name: "order", type: "long" },
+      text("customer"),
+      { name: "status", type: { type: "enum", name: "Status", symbols: ["placed", "paid", "shipped"] } },
+      { name: "items", type: { type: "array", items: record("Item", [text("sku"), { name: "count", type: "int" }]) } },
+      { name: "total", type: total },
+      ...more,
+    ]);
+  const currency = { ...text("currency"), default: "EUR" };
+  await register(broker, "shop.Address", record("Address", ["street", "city", "country"].map(text)));
+  await register(broker, "orders-key", { type: "string" });
+  await register(broker, "orders-value", order("float", optional("fax", "string")));
+  await broker.call("PUT", "/config/orders-value", { compatibility: "BACKWARD_TRANSITIVE" });
+  await register(broker, "orders-value", order("float", currency, optional("fax", "string")));
+  const address = { name: "shop.Address", subject: "shop.Address", version: 1 };
+  await register(broker, "orders-value", order("double", currency, optional("shipping", "shop.Address")), [address]);
+}
+
+async function produce(broker: Api, topic: string, records: unknown[]): Promise<void> {
   await broker.call("POST", `/topics/${topic}/records`, { records });
 }
 

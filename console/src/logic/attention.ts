@@ -1,0 +1,60 @@
+/** What an operator should look into: dead jobs, stalled queues, lagging groups and schedules that are held up. */
+
+import type { Schedule } from "../api/schedules";
+import type { GroupRow, QueueRow } from "../api/types";
+import { duration, plural } from "./format";
+import { lagText } from "./lag";
+
+/** A worker that polls is not counted between two requests, so a shorter wait says nothing. */
+const UNATTENDED_MS = 5000;
+const LONG_WAIT_MS = 60_000;
+const LAG_RECORDS = 1000;
+const LAG_BYTES = 1024 * 1024;
+
+/** The most urgent first. */
+const KINDS = ["problem", "dead", "unattended", "paused", "backlog", "lag"] as const;
+
+export interface Concern {
+  kind: (typeof KINDS)[number];
+  title: string;
+  /** The queue, group or schedule. */
+  place: string;
+  detail: string;
+  /** The path of the screen that shows more. */
+  path: string[];
+  /** Orders the concerns of one kind, the largest first. */
+  size: number;
+}
+
+export function concernsOf(queues: readonly QueueRow[], groups: readonly GroupRow[], schedules: readonly Schedule[], now_ms: number): Concern[] {
+  const concerns = [...queues.flatMap((queue) => ofQueue(queue, now_ms)), ...groups.flatMap(ofGroup), ...schedules.flatMap(ofSchedule)];
+  return concerns.sort((one, other) => KINDS.indexOf(one.kind) - KINDS.indexOf(other.kind) || other.size - one.size);
+}
+
+function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
+  const concerns: Concern[] = [];
+  const add = (kind: Concern["kind"], title: string, detail: string, size: number, tab = "ready") =>
+    concerns.push({ kind, title, detail, size, place: `${queue.topic} for ${queue.group}`, path: ["queues", queue.group, queue.topic, tab] });
+  for (const problem of queue.problems) add("problem", "Queue problem", problem, 0);
+  if (queue.dead > 0) add("dead", plural(queue.dead, "dead job"), "they do not run again until you retry them", queue.dead, "dead");
+
+  const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
+  const waiting = `${plural(queue.ready, "job")} waiting${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;
+  if (queue.paused) add("paused", "Paused", waiting, queue.ready);
+  else if (queue.worker_count === 0 && wait_ms >= UNATTENDED_MS) add("unattended", "No worker", waiting, queue.ready);
+  else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", waiting, queue.ready);
+  return concerns;
+}
+
+/** The lag of a share group is its unfinished jobs, including those that are not due yet. Its queues say more. */
+function ofGroup(group: GroupRow): Concern[] {
+  const size = Math.max((group.lag_records ?? 0) / LAG_RECORDS, (group.lag_bytes ?? 0) / LAG_BYTES);
+  if (group.type === "share" || size < 1) return [];
+  const detail = `${lagText(group)} behind, with ${group.member_count === 0 ? "no members" : plural(group.member_count, "member")}`;
+  return [{ kind: "lag", title: "Consumer lag", place: group.group, detail, path: ["groups", group.group], size }];
+}
+
+function ofSchedule({ topic, name, problem }: Schedule): Concern[] {
+  if (problem === null) return [];
+  return [{ kind: "problem", title: "Schedule held up", place: `${name} on ${topic}`, detail: problem, path: ["topics", topic, "schedules"], size: 0 }];
+}

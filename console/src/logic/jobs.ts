@@ -1,0 +1,37 @@
+/** What the console reads from a job and a queue's settings. */
+
+import type { Job } from "../api/types";
+import { jsonOf } from "./json";
+
+const headerOf = ({ record }: Job, name: string) => record?.headers.find((header) => header.name === name)?.value ?? null;
+
+/** 0 if the job has no priority, or an invalid one. */
+export function priorityOf(job: Job): number {
+  const value = headerOf(job, "logmq-job-priority");
+  return typeof value === "string" && /^[+-]?(100|0?\d\d?)$/.test(value) ? Number(value) : 0;
+}
+
+/** The name of a Celery task, whose value has only its arguments. Null for other jobs. */
+export function taskOf(job: Job): string | null {
+  const task = (jsonOf(headerOf(job, "celery")) as { headers?: { task?: unknown } } | null | undefined)?.headers?.task;
+  return typeof task === "string" ? task : null;
+}
+
+/** An error's first line is its summary. A traceback may follow. */
+export function partsOfError(error: string): { summary: string; traceback: string } {
+  const end = error.search(/\r?\n|$/);
+  return { summary: error.slice(0, end), traceback: error.slice(end).replace(/^[\r\n]+/, "").trimEnd() };
+}
+
+/** Whether a text has the form of a job's id, such as `0-17`. */
+export function isJobId(text: string): boolean {
+  return /^\d+-\d+$/.test(text);
+}
+
+/** Jobs per second in the first unit that makes them at least one: `20` -> `20/s`, `0.5` -> `30/min`. */
+export function rateText(per_second: number): string {
+  const units = [["s", 1], ["min", 60], ["h", 3600]] as const;
+  const rounded = (seconds: number) => Number((per_second * seconds).toPrecision(4));
+  const [unit, seconds] = units.find(([, seconds]) => rounded(seconds) >= 1) ?? units[2];
+  return `${rounded(seconds).toLocaleString("en-US", { maximumSignificantDigits: 4 })}/${unit}`;
+}

@@ -1,0 +1,83 @@
+/** The list with which the overview opens: what needs attention, each with a link to its page. */
+
+import { useSignal } from "@preact/signals";
+import { getGroups } from "../api/broker";
+import { Refusal } from "../api/client";
+import { getQueues } from "../api/queues";
+import { getSchedules } from "../api/schedules";
+import { concernsOf, type Concern } from "../logic/attention";
+import { count } from "../logic/format";
+import { useResource } from "../resource";
+import { link } from "../router";
+import { Button } from "../ui/controls";
+import { Icon, type IconName } from "../ui/icon";
+import { Problem } from "../ui/page";
+
+const REFRESH_MS = 5000;
+/** There can be fifty pages of schedules. */
+const SCHEDULES_REFRESH_MS = 30_000;
+const SHOWN_FIRST = 5;
+const SHOWN_MORE = 50;
+
+const LOOKS: Record<Concern["kind"], [IconName, "bad" | "warn"]> = {
+  problem: ["warning", "bad"],
+  dead: ["close", "bad"],
+  unattended: ["user", "warn"],
+  paused: ["pause", "warn"],
+  backlog: ["clock", "warn"],
+  lag: ["groups", "warn"],
+};
+
+export function Attention() {
+  const queues = useResource("queues", (signal) => getQueues(signal), REFRESH_MS);
+  const groups = useResource("groups", (signal) => getGroups(signal), REFRESH_MS);
+  const schedules = useResource("schedules", (signal) => getSchedules(signal), SCHEDULES_REFRESH_MS);
+  const sources = [queues, groups, schedules];
+  const refused = sources.find(({ error }) => error.value instanceof Refusal);
+  const isComplete = sources.every(({ data, error }) => data.value !== null && error.value === null);
+  const concerns = concernsOf(queues.data.value ?? [], groups.data.value ?? [], schedules.data.value ?? [], Date.now());
+  return (
+    <>
+      {refused && <Problem error={refused.error.value} onRetry={refused.reload} />}
+      {concerns.length > 0 && <Concerns concerns={concerns} />}
+      {concerns.length === 0 && !refused && (
+        <p class="panel all-clear">
+          {isComplete && <Icon name="check" />}
+          {isComplete ? "No queue, group or schedule needs attention." : <span class="waiting">Checking queues, groups and schedules…</span>}
+        </p>
+      )}
+    </>
+  );
+}
+
+function Concerns({ concerns }: { concerns: Concern[] }) {
+  const shown = useSignal(SHOWN_FIRST);
+  const rest = concerns.length - shown.value;
+  return (
+    <section class="panel attention" aria-label="Needs attention">
+      <header>
+        <h2>
+          Needs attention <span class="tab-count">{count(concerns.length)}</span>
+        </h2>
+        {concerns.length > SHOWN_FIRST && (
+          <Button look="quiet" onClick={() => (shown.value = rest > 0 ? shown.value + SHOWN_MORE : SHOWN_FIRST)}>
+            {rest > 0 ? `Show ${Math.min(rest, SHOWN_MORE)} more` : "Show fewer"}
+          </Button>
+        )}
+      </header>
+      <ul>
+        {concerns.slice(0, shown.value).map(({ kind, title, place, detail, path }, index) => (
+          <li key={index}>
+            <a href={link(...path)}>
+              <span class={`concern-icon badge-${LOOKS[kind][1]}`}>
+                <Icon name={LOOKS[kind][0]} />
+              </span>
+              <b>{title}</b> <span class="concern-place">{place}</span> <span class="sentence quiet">{detail}</span>
+              <Icon name="right" />
+            </a>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}

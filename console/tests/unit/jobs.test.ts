@@ -1,0 +1,67 @@
+import { expect, test } from "vitest";
+import type { Schedule } from "../../src/api/schedules";
+import type { GroupRow, Job, QueueRow } from "../../src/api/types";
+import { concernsOf } from "../../src/logic/attention";
+import { ticks } from "../../src/logic/chart";
+import { barsOf } from "../../src/logic/job-history";
+import { partsOfError, priorityOf, rateText, taskOf } from "../../src/logic/jobs";
+
+const NOW = 1_800_000_000_000;
+
+const queue = (topic: string, fields: Partial<QueueRow>) =>
+  ({ group: "g", topic, ready: 0, dead: 0, oldest_ready_ms: null, worker_count: 1, problems: [], paused: false, ...fields }) as QueueRow;
+const group = (name: string, fields: Partial<GroupRow>) =>
+  ({ group: name, type: "classic", member_count: 0, lag_records: null, lag_records_exact: true, lag_bytes: null, ...fields }) as GroupRow;
+const waiting = (wait_ms: number) => ({ ready: 3, oldest_ready_ms: NOW - wait_ms });
+
+test("what needs attention is listed with the most urgent first", () => {
+  const queues = [
+    queue("slow", waiting(90_000)),
+    queue("stopped", { ...waiting(90_000), paused: true, worker_count: 0 }),
+    queue("alone", { ...waiting(6000), worker_count: 0, dead: 1 }),
+    queue("failing", { dead: 75, problems: ["its dead letters cannot be written"] }),
+  ];
+  const groups = [group("logs", { lag_bytes: 2 << 20, member_count: 1 }), group("billing", { lag_records: 15_000 })];
+  const schedules = [{ topic: "reports", name: "nightly", problem: "its owner may not write" }] as Schedule[];
+  expect(concernsOf(queues, groups, schedules, NOW).map(({ title, place, detail }) => `${title} | ${place} | ${detail}`)).toEqual([
+    "Queue problem | failing for g | its dead letters cannot be written",
+    "Schedule held up | nightly on reports | its owner may not write",
+    "75 dead jobs | failing for g | they do not run again until you retry them",
+    "1 dead job | alone for g | they do not run again until you retry them",
+    "No worker | alone for g | 3 jobs waiting for up to 6 s",
+    "Paused | stopped for g | 3 jobs waiting for up to 1 min 30 s",
+    "Backlog | slow for g | 3 jobs waiting for up to 1 min 30 s",
+    "Consumer lag | billing | 15k messages behind, with no members",
+    "Consumer lag | logs | 2 MiB behind, with 1 member",
+  ]);
+});
+
+test("ordinary work needs no attention", () => {
+  const queues = [queue("idle", { worker_count: 0 }), queue("polled", { ...waiting(1000), worker_count: 0 }), queue("busy", waiting(30_000))];
+  const groups = [group("close", { lag_records: 999, lag_bytes: 5000 }), group("delayed jobs", { type: "share", lag_records: 1e6 })];
+  expect(concernsOf(queues, groups, [{ problem: null } as Schedule], NOW)).toEqual([]);
+});
+
+test("an error is a summary and maybe a traceback", () => {
+  expect(partsOfError("mailbox is full")).toEqual({ summary: "mailbox is full", traceback: "" });
+  expect(partsOfError("KeyError: 'a'\r\n\r\n  File x\n    f()\n")).toEqual({ summary: "KeyError: 'a'", traceback: "  File x\n    f()" });
+});
+
+test("a job's priority and its Celery task come from its headers, which may hold anything", () => {
+  const job = (name: string, value: string) => ({ record: { headers: [{ name, value }] } }) as Job;
+  expect(["100", "-5", "+7", "101", "1e1", "high"].map((value) => priorityOf(job("logmq-job-priority", value)))).toEqual([100, -5, 7, 0, 0, 0]);
+  const envelopes = ['{"headers": {"task": "shop.bill"}}', '{"headers": {"task": {}}}', "null", "{"];
+  expect(envelopes.map((value) => taskOf(job("celery", value)))).toEqual(["shop.bill", null, null, null]);
+});
+
+test("a rate limit is written in a unit that suits it", () => {
+  expect([2500, 1.5, 0.5, 1 / 60, 0.001, 0.0001].map(rateText)).toEqual(["2,500/s", "1.5/s", "30/min", "1/min", "3.6/h", "0.36/h"]);
+});
+
+test("the bars of a history add up whole intervals, end now, and leave out what is too old", () => {
+  const done = [1000, ...new Array<number>(360).fill(1)];
+  const bars = barsOf({ start_ms: NOW - 3_580_000, interval_ms: 10_000, done, failed: done.map(() => 0) }, 3_600_000, 60_000);
+  expect([bars.times.length, bars.times.at(-1)]).toEqual([60, NOW]);
+  expect(bars.done).toEqual([...new Array<number>(59).fill(6), 3]);
+  expect(ticks(7, "whole")).toEqual([0, 5, 10]);
+});

@@ -23,10 +23,12 @@ nav:
       - Python: docs/python.md
       - Work queues: docs/queues.md
       - Celery: docs/celery.md
+      - Django: docs/django.md
       - In your program and its tests: docs/embedded.md
       - Live streams: docs/streams.md
       - Web console: docs/console.md
       - Readable payloads: docs/payloads.md
+      - Schema registry: docs/schema-registry.md
   - Run:
       - Installation as a service: deploy/README.md
       - Operations: docs/operations.md
@@ -44,6 +46,8 @@ nav:
       - Settings: docs/reference/settings.md
       - Limits: docs/reference/limits.md
       - Queues: docs/reference/queues.md
+      - Schema registry API: docs/reference/schema-registry.md
+      - Schema compatibility: docs/reference/schema-compatibility.md
       - Metrics: docs/reference/metrics.md
       - File formats: docs/reference/formats.md
   - Understand and change:

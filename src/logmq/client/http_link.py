@@ -18,6 +18,7 @@ from logmq.client.link import reached
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import Problem
+from logmq.wire.http.registry import ErrorAnswer
 
 A = TypeVar("A")
 
@@ -198,4 +199,8 @@ def refusal_in(body: bytes) -> RequestRefused:
         problem = decode_answer(body, Problem)
         if problem.code and problem.detail:
             return RequestRefused(problem.code, problem.detail, problem.field or "")
+    with suppress(msgspec.DecodeError):  # the schema registry has Confluent's format
+        error = msgspec.json.decode(body, type=ErrorAnswer)
+        code = "NOT_AUTHENTICATED" if error.error_code == HTTPStatus.UNAUTHORIZED else str(error.error_code)
+        return RequestRefused(code, error.message)
     return RequestRefused("WRONG_PROTOCOL", body[:200].decode(errors="replace").strip() or "the request was refused")

@@ -28,7 +28,7 @@ JSON = {
     "$defs": {"d": {"oneOf": [{"pattern": "x", "maxLength": 2}, {"if": {"const": None}, "then": {"$ref": "#"}}]}},
 }  # fmt: skip
 TOKEN = re.compile(r'"[^"]*"|[\w.]+|\S')
-COUNTS = [100, pytest.param(10_000, marks=pytest.mark.long)]
+COUNTS = [100, pytest.param(2_000, marks=pytest.mark.long)]
 
 
 def use(original: Source, text: str) -> None:

@@ -7,6 +7,7 @@ valid schemas otherwise: those with errors, relative aliases, or types outside a
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any
 
 import avro.compatibility
@@ -26,9 +27,9 @@ _NO_SPACE = "__."
 
 def library_schema(types: Types) -> avro.schema.Schema:
     """The schema as the library's objects. Raises: InvalidSchema."""
+    names = avro.name.Names(validate_names=False)
     try:
-        essentials = _Essentials(types).type(types.root, "")
-        return avro.schema.make_avsc_object(essentials, avro.name.Names(validate_names=False), validate_names=False)
+        schema = avro.schema.make_avsc_object(_Essentials(types).type(types.root, ""), names, validate_names=False)
     except avro.errors.AvroException as error:
         cause: BaseException = error
         while cause.__context__ is not None:  # each enclosing type repeats its whole text
@@ -36,6 +37,25 @@ def library_schema(types: Types) -> avro.schema.Schema:
         if isinstance(cause, (RecursionError, MemoryError)):
             raise cause from None
         raise InvalidSchema(f"the Avro schema is invalid: {str(cause).replace(_NO_SPACE, '')}") from None
+    for named in names.names.values():
+        if named.type == "record":
+            named.__class__ = _Record
+    return schema
+
+
+class _Record(avro.schema.RecordSchema):
+    @cached_property
+    def fields_dict(self) -> dict[str, Any]:
+        """The library builds this again for each field that it looks up."""
+        return {field.name: field for field in self.fields}
+
+
+class _Checker(avro.compatibility.ReaderWriterCompatibilityChecker):
+    def calculate_compatibility(self, reader: Any, writer: Any, location: list[str]) -> Any:
+        """The library compares the fields of records even if their names differ, as most in two large unions do."""
+        if reader.type == writer.type == "record" and not _is_named_alike(reader, writer):
+            return avro.compatibility.check_schema_names(reader, writer, location)
+        return super().calculate_compatibility(reader, writer, location)
 
 
 class _Essentials:
@@ -93,7 +113,7 @@ class _Explanation:
     """Follows the library's refusal down to the fields that cause it. Its own messages do not say where they apply."""
 
     def __init__(self) -> None:
-        self._checker = avro.compatibility.ReaderWriterCompatibilityChecker()  # type: ignore[no-untyped-call]
+        self._checker = _Checker()  # type: ignore[no-untyped-call]
         self._explained: set[tuple[int, int]] = set()
 
     def of(self, reader: Any, writer: Any, place: str) -> Iterator[Problem]:

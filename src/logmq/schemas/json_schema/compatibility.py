@@ -6,7 +6,7 @@ writer is always a tuple of nodes that a value matches all of. Its alternatives 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
@@ -30,6 +30,7 @@ class _Comparison:
         self._accepted: dict[_Pair, None] = {}
         """Includes the pairs that are being compared, which is what ends a recursion."""
         self._same: dict[_Nodes, bool] = {}
+        self._alternatives: dict[Node, list[tuple[Node, frozenset[str], set[Hashable]]]] = {}
 
     def problems(self, reader: Node, writer: Iterable[Node]) -> list[Problem]:
         """The problems of one reader, with places that are relative to it."""
@@ -84,9 +85,7 @@ class _Comparison:
 
     def _of_alternatives(self, reader: Node, writer: tuple[Node, ...]) -> Iterator[Problem]:
         kinds = kinds_of(writer, infer=True)
-        candidates = [each for each in reader.keywords["anyOf"] if kinds & kinds_of(parts_of([each]))]
-        names = _property_names(writer)
-        candidates.sort(key=lambda each: len(names ^ _property_names(parts_of([each]))))  # the most similar first
+        candidates = self._candidates(reader, kinds, _traits(writer))
         if any(not self.problems(each, writer) for each in candidates):
             return
         if len(kinds) > 1:
@@ -100,6 +99,16 @@ class _Comparison:
         if candidates:
             yield from self.problems(candidates[0], writer)
 
+    def _candidates(self, reader: Node, kinds: frozenset[str], traits: set[Hashable]) -> list[Node]:
+        """The alternatives that accept some of these kinds. The most similar is first, and usually fits."""
+        if reader not in self._alternatives:
+            parts = {each: parts_of([each]) for each in reader.keywords["anyOf"]}
+            self._alternatives[reader] = [(each, kinds_of(parts[each]), _traits(parts[each])) for each in parts]
+        distances = {
+            node: len(traits ^ its) for node, its_kinds, its in self._alternatives[reader] if kinds & its_kinds
+        }
+        return sorted(distances, key=distances.__getitem__)
+
 
 def _cases(writer: tuple[Node, ...]) -> Iterator[list[Node]] | None:
     """The writer once with each of its alternatives, or with each of its values; None if it has only one case."""
@@ -112,5 +121,10 @@ def _cases(writer: tuple[Node, ...]) -> Iterator[list[Node]] | None:
     return ([*writer, node_of_value(value)] for value in values)
 
 
-def _property_names(parts: Iterable[Node]) -> set[str]:
-    return {name for part in parts for name in part.keywords.get("properties", ())}
+def _traits(parts: Sequence[Node]) -> set[Hashable]:
+    """What usually tells alternatives apart: their values, and the names and values of their properties."""
+    found: set[Hashable] = {key for part in parts for key in part.keywords.get("enum", ())}
+    for part in parts:
+        for name, node in part.keywords.get("properties", {}).items():
+            found.add((name, frozenset(key for each in parts_of([node]) for key in each.keywords.get("enum", ()))))
+    return found

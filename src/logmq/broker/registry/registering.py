@@ -120,7 +120,7 @@ class Registrar:
 
     async def _canonical(self, content: Content) -> Content:
         if not content.text.strip():
-            raise invalid_schema("it is empty")
+            raise RegistryError(ErrorCode.INVALID_SCHEMA, "Empty schema")
         normalize = self._given.normalize or settings.config_of(self._table, self._subject).normalize
         content = pinned(self._table, content, deleted=True)
         return await self._checks.canonical(self._table, content, normalize=normalize and self._given.id is None)

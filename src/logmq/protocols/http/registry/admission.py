@@ -12,7 +12,9 @@ from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.calls.counting import counted
 from logmq.protocols.http.calls.throttling import wait_for_quota
 from logmq.protocols.http.registry.requests import subject_of
+from logmq.protocols.http.requests.bodies import JSON
 from logmq.wire.acl import Operation, ResourceType
+from logmq.wire.http.registry import MEDIA_TYPE
 
 
 def checked(route: ApiRoute) -> Endpoint:
@@ -31,6 +33,9 @@ def checked(route: ApiRoute) -> Endpoint:
         if (bucket := rates.produce if has_body else rates.fetch) is not None:
             await wait_for_quota("produce" if has_body else "fetch", bucket)
         response = await route.endpoint(request)
+        accepted = request.headers.get("accept", "")
+        if JSON in accepted and MEDIA_TYPE not in accepted:
+            response.headers["content-type"] = JSON
         if rates.fetch is not None:
             rates.fetch.spend(len(response.body))
         return response

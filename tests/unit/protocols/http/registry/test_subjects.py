@@ -29,6 +29,12 @@ async def test_reading_an_unused_registry_creates_nothing(api: Api, http: HttpSt
     assert not http.broker.has_registry
 
 
+async def test_a_client_that_accepts_only_plain_json_gets_that_type(api: Api) -> None:
+    own, plain = "application/vnd.schemaregistry.v1+json", "application/json"
+    for accepted, expected in (("*/*", own), (f"{own}, {plain}", own), (plain, plain)):
+        assert (await api.client.get("/subjects", headers={"accept": accepted})).headers["content-type"] == expected
+
+
 async def test_ids_count_from_one_and_equal_schemas_share_one(api: Api) -> None:
     spaced = json.dumps(json.loads(ONE), indent=2)
     assert [await api.register("s", one) for one in (ONE, TWO, spaced)] == [1, 2, 1]

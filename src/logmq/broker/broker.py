@@ -64,7 +64,8 @@ class BrokerCore(TopicLogs):
         cluster_id: str,
         topics: Iterable[TopicMetadata],
     ) -> None:
-        super().__init__(store, Topics(meta, store, config, topics, cluster.routed), cluster)
+        routed = cluster.routed
+        super().__init__(store, Topics(meta, store, config, topics, routed, alone=routed is None), cluster)
         self.config = config
         self.cluster_id = cluster_id
         self._meta = meta

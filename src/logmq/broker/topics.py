@@ -47,8 +47,11 @@ class Topics:
         config: Config,
         topics: Iterable[TopicMetadata],
         routed: RoutedStore | None = None,
+        *,
+        alone: bool = False,
     ) -> None:
-        """`routed` reaches the partitions that other brokers lead; a single broker has none."""
+        """`routed` reaches the partitions that other brokers lead. If it is `alone`, nobody else changes topics."""
+        self._alone = alone
         self._meta = meta
         self._store = store
         self._config = config
@@ -141,14 +144,21 @@ class Topics:
         """The topic of this name, even if another broker created it a moment ago. Raises: as `get`, Unavailable."""
         if name not in self._by_name:
             check_topic_name(name)
-            await self.refresh()
+            await self._await_changes()
         return self.get(name)
 
     async def find_partition(self, partition: TopicPartition) -> TopicMetadata:
         """As `check_partition`, even if another broker added the partition a moment ago. Raises also Unavailable."""
         if partition.index >= (await self.find(partition.topic)).partition_count:
-            await self.refresh()
+            await self._await_changes()
         return self.check_partition(partition)
+
+    async def _await_changes(self) -> None:
+        """As `refresh`, which reads all topics. A single broker only has to wait for a change of its own."""
+        if self._alone:
+            async with self.changing:
+                return
+        await self.refresh()
 
     def check_new(
         self, name: str, partition_count: int | None, overrides: Mapping[str, str], *, internal: bool = False

@@ -24,6 +24,7 @@ from logmq.wire.http.queues import (
     RESUME_QUEUE,
     RETRY_JOBS,
     JobAnswer,
+    JobsQuery,
     JobsToCancel,
     JobsToRetry,
     QueueAnswer,
@@ -75,9 +76,12 @@ def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
 @topic_argument
 @click.option("states", "--state", type=click.Choice(STATES), multiple=True, help="Only this state; can be repeated.")
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs in each state.")
+@click.option("--search", metavar="TEXT", default="", help="Only jobs with this text in their message or error.")
 @server_option
 @format_option
-def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Address, output: OutputFormat) -> None:
+def jobs(
+    name: str, topic: str, states: tuple[str, ...], limit: int, search: str, server: Address, output: OutputFormat
+) -> None:
     """List the unfinished jobs in a queue.
 
     TIME is when a job became ready, is due, started or died. The JSON format has the whole messages.
@@ -85,8 +89,8 @@ def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Add
     kind: type[list[Any]] = list[dict[str, Any]] if output is OutputFormat.JSON else list[JobAnswer]
 
     async def listed(link: HttpLink) -> dict[str, tuple[list[Any], bool]]:
-        chosen = dict.fromkeys(states or STATES)
-        return {state: await listed_jobs(link, name, topic, JobState(state), limit, kind) for state in chosen}
+        queries = {state: JobsQuery(JobState(state), search=search) for state in states or STATES}
+        return {state: await listed_jobs(link, name, topic, query, limit, kind) for state, query in queries.items()}
 
     with needing_http():
         pages = over_http(server, listed)
@@ -96,7 +100,8 @@ def jobs(name: str, topic: str, states: tuple[str, ...], limit: int, server: Add
     elif found:
         _print_jobs(found)
     else:
-        click.echo(f"there are no {' or '.join(states) or 'unfinished'} jobs", err=True)
+        matching = " with this text" if search else ""
+        click.echo(f"there are no {' or '.join(states) or 'unfinished'} jobs{matching}", err=True)
     if cut := [state for state, (_, has_more) in pages.items() if has_more]:
         click.echo(f"... there are more {' and '.join(cut)} jobs; raise --limit to see them", err=True)
 

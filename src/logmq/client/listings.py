@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 from msgspec import Raw
+from msgspec.structs import replace
 
 from logmq.client.errors import ClientError, ProtocolViolation
 from logmq.client.http_link import Caller, RequestRefused
@@ -18,7 +19,6 @@ from logmq.wire.http.groups import LIST_GROUPS, GroupLine, GroupsQuery
 from logmq.wire.http.queues import LIST_JOBS, LIST_QUEUES, JobsQuery, QueueLine, QueuesQuery
 from logmq.wire.http.schedules import LIST_SCHEDULES, ScheduleAnswer, SchedulesQuery
 from logmq.wire.http.topics import LIST_TOPICS, TopicLine, TopicsQuery
-from logmq.wire.job_state import JobState
 
 T = TypeVar("T")
 
@@ -71,13 +71,13 @@ async def listed_queues(caller: Caller) -> list[QueueLine]:
 
 
 async def listed_jobs(
-    caller: Caller, group: str, topic: str, state: JobState, limit: int | None, kind: type[list[T]]
+    caller: Caller, group: str, topic: str, query: JobsQuery, limit: int | None, kind: type[list[T]]
 ) -> tuple[list[T], bool]:
-    """The first jobs in a state, and whether there are more. `kind` is `list[JobAnswer]`, or a list of plain JSON."""
+    """The first jobs of a query, and whether there are more. `kind` is `list[JobAnswer]`, or a list of plain JSON."""
 
     def page(after: str, count: int) -> HttpRequest[Any]:
         size = JOBS_LISTED_MAX if limit is None else min(JOBS_LISTED_MAX, limit - count)
-        return LIST_JOBS(JobsQuery(state, after, size), group=group, topic=topic)
+        return LIST_JOBS(replace(query, after=after, limit=size), group=group, topic=topic)
 
     return await _listed(caller, page, "jobs", kind, limit)
 

@@ -126,6 +126,7 @@ def test_a_wrong_priority_raises(log: Any, name: str, priority: Any, error: Any)
 
 def test_a_queue_can_be_paused_limited_and_asked_about_a_job(log: Any, name: str) -> None:
     topic, queue = log.topic(name, type=Email), log.queue(name, log.topic(name, type=Email))
+    queue.create()
     queue.pause()
     queue.configure(rate_limit=0.001)
     first, second = topic.send(Email("a")), topic.send(Email("b"))
@@ -135,8 +136,12 @@ def test_a_queue_can_be_paused_limited_and_asked_about_a_job(log: Any, name: str
         job.done()
     assert (queue.job(first).state, queue.job(second.id).state) == ("finished", "ready")
     assert queue.job(first).message.value == Email("a")
-    with pytest.raises(logmq.UnknownJob):
-        queue.job("0-2")
+    assert [[one.id for one in queue.list_jobs("ready", search=text)] for text in ('"B"', "c")] == [[second.id], []]
+    with log.transaction() as transaction:
+        transaction.send(topic, Email("c"))
+    for marker_or_beyond in "0-3", "0-4":
+        with pytest.raises(logmq.UnknownJob):
+            queue.job(marker_or_beyond)
     with pytest.raises(TypeError, match="rate_limit must be a number"):
         queue.configure(rate_limit="10")
 

@@ -305,11 +305,12 @@ def test_wrong_command_lines(line: str, words: str, capsys: Any) -> None:
 def test_priorities_pauses_and_single_jobs(log: Broker, name: str, capsys: Any) -> None:
     """A list shows the first line of a traceback, and a single job all of it."""
     assert logmq("produce", name, "usual") == logmq("produce", name, "urgent", "--priority", "7") == 0
+    log.queue(name, name).create()
     assert logmq("group", "pause", name, name) == 0
     assert f"{name} is paused" in printed(capsys, "group", "describe", name)
     assert printed(capsys, "group", "resume", name, name).startswith("resumed")
     next(log.topic(name).jobs(name, prefetch=0)).reject("KeyError: 1\nTraceback (most recent call last):\n  File x")
-    listed = printed(capsys, "group", "jobs", name, name, "--state", "dead")
+    listed = printed(capsys, "group", "jobs", name, name, "--search", "keyerror")
     assert listed == "ID STATE ATTEMPTS PRIORITY TIME VALUE ERROR\n0-1 dead 1 7 T urgent KeyError: 1\n"
     assert printed(capsys, "group", "job", name, name, "0-1").endswith("last):\n File x\n")
 

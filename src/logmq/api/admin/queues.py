@@ -29,6 +29,7 @@ from logmq.wire.http.queues import (
     RESUME_QUEUE,
     RETRY_JOBS,
     JobAnswer,
+    JobsQuery,
     JobsToCancel,
     JobsToRetry,
     QueueAnswer,
@@ -94,8 +95,7 @@ class QueueAdmin:
             await self._admin.caller(f"delete {self._name}").call_once(request, describe, UnknownQueue, UnknownGroup)
 
     async def pause(self) -> None:
-        """Pause the queue, after creating its topic if the broker allows that."""
-        await self._admin.find_or_create_topic(self._topic)
+        """Pause the queue."""
         await self._call(f"pause {self._name}", PAUSE_QUEUE(**self._queue))
 
     async def resume(self) -> None:
@@ -107,14 +107,15 @@ class QueueAdmin:
         id = self._id_of(job)
         return self._job_info(await self._call(f"find job {id} in {self._name}", DESCRIBE_JOB(job=id, **self._queue)))
 
-    async def list_jobs(self, state: str, limit: int | None) -> list[JobInfo[Any]]:
+    async def list_jobs(self, state: str, limit: int | None, search: str) -> list[JobInfo[Any]]:
         """The jobs in a state, with bytes as their values."""
         _check_states([state], "list")
         if limit is not None:
             limit = check_count(limit, "limit", 1)
+        query = JobsQuery(JobState(state), search=checked(search, str, "search"))
         caller = self._admin.caller(f"list the jobs in {self._name}")
         with self._unknown_as_queue():
-            jobs, _ = await listed_jobs(caller, self._group, self._topic, JobState(state), limit, list[JobAnswer])
+            jobs, _ = await listed_jobs(caller, self._group, self._topic, query, limit, list[JobAnswer])
         return list(map(self._job_info, jobs))
 
     async def change_jobs(self, action: str, jobs: Sequence[JobReference]) -> int:

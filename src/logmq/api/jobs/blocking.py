@@ -232,12 +232,13 @@ class Queue(Generic[T]):
         """Return the number of jobs in each state, the workers, and any problems."""
         return self._call(lambda admin: admin.info())
 
-    def list_jobs(self, state: JobStateName, *, limit: int | None = None) -> list[JobInfo[T]]:
+    def list_jobs(self, state: JobStateName, *, limit: int | None = None, search: str = "") -> list[JobInfo[T]]:
         """Return the jobs that are `"ready"`, `"delayed"`, `"running"` or `"dead"`: all, or the first `limit`.
 
         They are ordered by partition and offset. Of a long backlog, only the first 100,000 ready jobs are listed.
+        With `search`, only those are returned whose id, error, key, value or headers contain this text, in any case.
         """
-        return [job._typed(self._codec) for job in self._call(lambda admin: admin.list_jobs(state, limit))]
+        return [job._typed(self._codec) for job in self._call(lambda admin: admin.list_jobs(state, limit, search))]
 
     def job(self, job: JobReference) -> JobInfo[T]:
         """Return one job: its state, which can also be `"finished"`, its attempts and its last error.
@@ -250,7 +251,7 @@ class Queue(Generic[T]):
     def pause(self) -> None:
         """Stop handing out jobs until `resume` is called, also across restarts. Running jobs go on, and workers wait.
 
-        This creates the queue and its topic, unless they exist.
+        To pause a queue before its first worker has started, call `create` first.
         """
         self._call(lambda admin: admin.pause())
 

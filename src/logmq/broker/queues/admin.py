@@ -22,7 +22,8 @@ from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state import Buried, Jobs, PartitionState, Purged, Requeued, Scanned
 from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_LISTED_SIZE_MAX
-from logmq.model import Format, TopicPartition
+from logmq.model import Bounds, Format, TopicPartition
+from logmq.records.batches import CONTROL
 from logmq.records.job_headers import read_job_headers
 from logmq.turns import in_turns
 from logmq.wire.jobs import JobId, JobReport, JobState, PartitionProgress, QueueReport, WorkerReport
@@ -143,7 +144,17 @@ async def find_job(served: ServedQueue, id: JobId) -> JobReport:
     is_readable = offset >= bounds.log_start_offset and served.damage.around(index, offset) is None
     if job.record is None and is_readable and (topic.format is Format.PLAIN or not is_finished):
         raise unknown  # no message starts at this offset
+    if job.record is not None and topic.format is Format.BATCH and await _is_hidden(queue, id, bounds):
+        raise unknown
     return job if is_finished else _as_unread(job, queue.context.clock.now_ms())
+
+
+async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
+    """Whether a record is the marker of a transaction, or belongs to an aborted one that the group does not see."""
+    uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
+    window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
+    batches = [header for _, header in window.headers if not header.attributes & CONTROL]
+    return not any(header.base_offset <= id.offset < header.next_offset for header in batches)
 
 
 def _as_unread(job: JobReport, now_ms: int) -> JobReport:

@@ -221,7 +221,7 @@ class QueueCoordinator:
 
     async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
         """See `Queues.set_paused`."""
-        served = await self.find_or_create(group, topic) if is_paused else self.find(group, topic)
+        served = self.find(group, topic)
         async with self._changing:
             served.queue.topic()
             served.queue.set_paused(is_paused)

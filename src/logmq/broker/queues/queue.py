@@ -200,7 +200,8 @@ class Queue:
         if (limit := self.settings.rate_max) is None:
             self._rate = None
         elif self._rate is None or self._rate.per_second != limit:
-            self._rate = StartRate(limit, self._clock.monotonic())
+            idle_s = (self._clock.now_ms() - self.state.last_start_ms) / 1000
+            self._rate = StartRate(limit, self._clock.monotonic(), idle_s)
 
     @property
     def has_due_jobs(self) -> bool:

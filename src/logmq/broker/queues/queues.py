@@ -438,11 +438,11 @@ class Queues:
     # -- changing queues ---------------------------------------------------------------------------------------------
 
     async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
-        """Stop handing out a queue's jobs, or start again. Pausing creates a missing queue.
+        """Stop handing out a queue's jobs, or start again.
 
-        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, and as `open`.
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, DiskFull.
         """
-        await (self._prepare(group, [topic]) if is_paused else self._check_exists(group))
+        await self._check_exists(group)
         await self._set_paused(group, topic, is_paused)
 
     @routed("queues.set_paused")

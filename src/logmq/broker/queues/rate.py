@@ -10,9 +10,11 @@ _ROUNDING = 1e-6
 class StartRate:
     """Spreads the starts of jobs evenly over time."""
 
-    def __init__(self, per_second: float, now_s: float) -> None:
+    def __init__(self, per_second: float, now_s: float, idle_s: float) -> None:
+        """`idle_s` is the time since the queue last started a job."""
         self.per_second = per_second
-        self._tokens = self._tokens_max = max(1.0, per_second * _BURST_S)
+        self._tokens_max = max(1.0, per_second * _BURST_S)
+        self._tokens = min(self._tokens_max, max(0.0, idle_s) * per_second)
         self._updated_s = now_s
 
     def allowed(self, now_s: float) -> int:

@@ -148,6 +148,7 @@ class Created(_Change, frozen=True, tag=1):
     topic_id: int
     version: int
     tokens: list[Range] = []
+    last_start_ms: int = 0
 
 
 class Deleted(_Change, frozen=True, tag=2):
@@ -400,6 +401,8 @@ class QueueState:
         self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
         self.dedup_ids = DedupIds()
         self.is_paused = False
+        self.last_start_ms = created.last_start_ms
+        """When it last handed out a job."""
         self.has_priorities = False
         """Whether any job has had one since the queue was loaded."""
         self.move: Move | None = None
@@ -444,6 +447,8 @@ class QueueState:
                 jobs.take_out(list(lock.attempts))
                 jobs.running.update(dict.fromkeys(lock.attempts, lock))
                 self._add_token(lock.token)
+                if lock.started_ms > self.last_start_ms:  # noqa: PLR1730 - max() takes longer
+                    self.last_start_ms = lock.started_ms
             case Finished():
                 self._finish(self.partitions[change.partition], change.offsets)
             case Scanned():
@@ -567,7 +572,8 @@ class QueueState:
     def snapshot(self) -> Iterator[Created | Change]:
         """The changes that rebuild the state as it is now. It may change while they are being iterated."""
         number = self.number
-        first = Created(number, self.group, self.topic, self.topic_id, self.version, list(self.tokens))
+        tokens = list(self.tokens)
+        first = Created(number, self.group, self.topic, self.topic_id, self.version, tokens, self.last_start_ms)
         partitions = [_snapshot_of(number, index, jobs) for index, jobs in self.partitions.items()]
         errors = [one for one in self.errors.items() if self._is_unfinished(one[0])]
         has_more = self.dedup_ids or self.settings or self.endings or self.results or errors or self.is_paused

@@ -154,7 +154,7 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(queue_calls.DELETE_QUEUE, queues.delete_queue, "Delete a queue without workers", "Queues",
         rights=needs("delete group", "read topic"), action="queue.delete", status=204, problems=(404, 409)),
     ApiRoute(queue_calls.PAUSE_QUEUE, queues.pause_queue, "Stop handing out jobs", "Queues", rights=_WORK,
-        action="queue.pause", status=204, body_types=(), problems=(403, 404, 409)),
+        action="queue.pause", status=204, body_types=(), problems=(404,)),
     ApiRoute(queue_calls.RESUME_QUEUE, queues.resume_queue, "Hand out jobs again", "Queues", rights=_WORK,
         action="queue.resume", status=204, body_types=(), problems=(404,)),
     ApiRoute(queue_calls.QUEUE_HISTORY, queues.describe_history, "Count done and failed attempts over time", "Queues",

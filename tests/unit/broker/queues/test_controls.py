@@ -20,6 +20,7 @@ MINUTE_MS = 60_000
 
 
 async def pause(rig: Rig, is_paused: bool = True) -> None:
+    await rig.broker.queues.open(GROUP, TOPIC)
     await rig.broker.queues.set_paused(GROUP, TOPIC, is_paused)
 
 
@@ -71,10 +72,10 @@ async def test_a_pause_survives_the_loss_of_either_file(rig: SingleRig, lost: st
 
 
 @on_one_broker
-async def test_resuming_creates_no_queue(rig: Rig) -> None:
+async def test_a_misspelt_queue_is_not_paused(rig: Rig) -> None:
     await rig.create()
     with pytest.raises(UnknownGroup):
-        await pause(rig, False)
+        await rig.broker.queues.set_paused("mailer", TOPIC, is_paused=True)
 
 
 @pytest.mark.parametrize("rate", [0.5, 10])
@@ -96,6 +97,25 @@ async def test_the_rate_limit_spreads_the_starts_of_all_workers_evenly(rig: Rig,
 
     await asyncio.gather(*map(work, "abc"))
     assert [later - earlier for earlier, later in pairwise(starts_s)] == [pytest.approx(1 / rate, abs=0.02)] * 11
+
+
+@pytest.mark.parametrize("uses_snapshots", [False, True])
+@on_one_broker
+async def test_the_rate_limit_remembers_the_last_start(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, uses_snapshots: bool
+) -> None:
+    """Neither a new limit nor a restart lets a job start early."""
+    if uses_snapshots:
+        monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+    await rig.create()
+    await rig.configure(queue_rate_limit=0.01)
+    await rig.send(b"a", b"b")
+    await rig.ack(*await rig.take())
+    await rig.configure(queue_rate_limit=0.02)
+    assert await rig.values() == []
+    await asyncio.sleep(40)
+    await rig.restart(crash=True)
+    assert (await rig.values(wait_ms=5_000), await rig.values(wait_ms=6_000)) == ([], [b"b"])
 
 
 @on_one_broker

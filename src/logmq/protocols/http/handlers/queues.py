@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Sequence
 from hashlib import sha256
 from itertools import groupby
@@ -44,6 +46,7 @@ from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, 
 
 _AUDITED_IDS_MAX = 10
 _KEY_SIZE_MAX = 100
+_ESCAPES = re.compile(r"(?:\\u[0-9a-fA-F]{4})+")
 
 
 def queue_of(request: Request) -> tuple[str, str]:
@@ -110,10 +113,8 @@ async def delete_idle_queue(context: HttpContext, group: str, topic: str) -> Non
 
 
 async def pause_queue(request: Request) -> Response:
-    """Stop handing out a queue's jobs, also after a restart. Running jobs go on. A missing queue is created."""
-    context, queue = context_of(request), queue_of(request)
-    async with opening(context.broker, context.security, session_of(request), *queue):
-        await context.broker.queues.set_paused(*queue, is_paused=True)
+    """Stop handing out a queue's jobs, also after a restart. Running jobs go on."""
+    await context_of(request).broker.queues.set_paused(*queue_of(request), is_paused=True)
     return Response(status_code=204)
 
 
@@ -185,12 +186,17 @@ def _texts_of(job: JobReport) -> list[str]:
     if (record := job.record) is not None:
         texts += [name for name, _ in record.headers]
         parts = [record.key, record.value, *[value for _, value in record.headers]]
-        texts += [part.decode(errors="replace") for part in parts if part]
+        texts += [_unescaped(part.decode(errors="replace")) for part in parts if part]
     return texts
 
 
+def _unescaped(text: str) -> str:
+    """A text in which the characters that JSON has escaped by their numbers are spelled out."""
+    return _ESCAPES.sub(lambda match: json.loads(f'"{match[0]}"'), text)
+
+
 async def describe_job(request: Request) -> Response:
-    """Describe one job by its id or a receipt. It is `finished` if it was done, cancelled, skipped or discarded."""
+    """Describe one job by its id or a receipt. It is `finished` if it was done, or ended in another way."""
     query, context, (group, topic) = query_of(request, JobQuery), context_of(request), queue_of(request)
     job = await context.broker.queues.job(group, topic, _job_id(request.path_params["job"], "job"))
     records = await _records(context, topic, [job], view_of(query, query.values))

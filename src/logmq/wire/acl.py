@@ -233,6 +233,8 @@ def _check_name(resource_type: ResourceType, name: str, pattern: Pattern) -> Non
             raise InvalidRule(f"the only cluster is {CLUSTER_NAME}, and its name is literal")
     elif not name or len(name) > ACL_NAME_SIZE_MAX:
         raise InvalidRule(f"the name of a {word_of(resource_type)} has 1 to {ACL_NAME_SIZE_MAX} characters")
+    elif any("\ud800" <= letter <= "\udfff" for letter in name):
+        raise InvalidRule(f"{shown(name)} is not valid UTF-8")
     elif WILDCARD in name and (name != WILDCARD or pattern is Pattern.PREFIXED):
         raise InvalidRule(
             f"{shown(name)} contains a star: use * alone to match all names, or a prefixed pattern"

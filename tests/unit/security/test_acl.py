@@ -103,6 +103,7 @@ def test_rules_are_written_as_people_do(text: str, rule: Rule) -> None:
         ("allow alice read topic:or*ders", "contains a star"),
         ("allow alice read topic:**", "contains a star"),
         ("allow alice read group:a*b*", "contains a star"),
+        ("allow alice read group:\udcff", "not valid UTF-8"),
         ("allow al* read topic:a", "must stand alone"),
         ("allow alice read topic:a/b", "not a topic name"),
         ("allow alice read topic:..", "not a topic name"),

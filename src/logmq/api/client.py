@@ -278,7 +278,8 @@ class Topic(TopicHandle[T]):
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.
         - `stop` is an event of `threading` or `asyncio` that stops the worker.
-        - `timeout` stops it once no job has been running or ready for this many seconds. By default it never stops.
+        - `timeout` stops it after this many seconds without a running job, even if a pause or a rate limit holds jobs
+          back. By default it never stops.
         - `lock_time` and `name` are the same as for `jobs`.
         - `raise_errors` makes the first failed job stop the worker, and raises its exception.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 import signal
 import subprocess
 import threading
@@ -214,6 +215,21 @@ def test_deleting_the_topic_ends_the_worker_with_an_error(log: Any, name: str) -
         result.result()
 
 
+async def test_a_worker_in_a_background_task_logs_why_it_has_stopped(broker: Broker, name: str, caplog: Any) -> None:
+    """A web application awaits that task only when it shuts down."""
+    filled(broker, name, b"a")
+    worker = asyncio.create_task(broker.aio.topic(name).work(lambda _: broker.aio.delete_topic(name), name))
+    await asyncio.wait([worker])
+    assert isinstance(worker.exception(), logmq.UnknownTopic)
+    assert f"the worker of group {name} has stopped: there is no topic" in caplog.text
+
+
+def test_pickling_a_job_says_what_to_pass_instead(broker: Broker, name: str) -> None:
+    topic, _ = filled(broker, name, b"a")
+    with pytest.raises(TypeError, match=r"pass job\.value"):
+        work(topic, pickle.dumps, raise_errors=True)
+
+
 # -- time limits -------------------------------------------------------------------------------------------------------
 
 
@@ -263,6 +279,19 @@ def test_after_the_grace_period_jobs_are_released_without_using_an_attempt(log: 
     with working(topic, gate, concurrency=2, grace_period=0.01):
         until(lambda: len(gate.started) == 2)
     assert attempts(topic) == [1, 1]
+
+
+def test_stopping_during_an_outage_reports_how_long_it_has_waited(name: str, caplog: Any, monkeypatch: Any) -> None:
+    def handle(_: object) -> None:
+        broker.close()
+        stop.set()
+
+    monkeypatch.setattr("logmq.api.jobs.worker._GOODBYE_S", 0.1)
+    stop = threading.Event()
+    with logmq.Broker() as broker, logmq.Client(broker.address) as log:
+        filled(broker, name, b"a")
+        work(log.topic(name), handle, stop=stop, grace_period=0)
+    assert f"cannot acknowledge job 0-0 of topic {name} within 0.1 s" in caplog.text
 
 
 def test_closing_the_client_ends_the_worker(broker: Broker, name: str, gate: Gate) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
@@ -139,6 +139,9 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def __repr__(self) -> str:
         facts = f"topic={self.topic!r}, id={self.id!r}, attempt={self.attempt}, key={self.key!r}"
         return f"{type(self).__name__}({facts}, value={self.value!r})"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a job cannot be pickled, since it belongs to its worker; pass job.value instead")
 
     def __del__(self) -> None:
         hold, handle = self._hold, self._handle

@@ -12,8 +12,10 @@ For an exception it is its type and message, and then its traceback:
 
 from __future__ import annotations
 
+import asyncio
 import traceback
 from collections.abc import Iterable
+from typing import Any
 
 from logmq.arguments import checked
 from logmq.limits import JOB_REASON_SIZE_MAX
@@ -46,6 +48,15 @@ def with_traceback(summary: str, entries: Iterable[str]) -> str:
             start -= 1
         parts = [first, *parts[start:]]
     return "".join(parts).rstrip()
+
+
+def awaited_frames(task: asyncio.Task[Any]) -> list[str]:
+    """The formatted frames of the coroutines that a task's own coroutine awaits."""
+    frames, awaited = [], getattr(task.get_coro(), "cr_await", None)
+    while (frame := getattr(awaited, "cr_frame", None)) is not None:
+        frames.append((frame, frame.f_lineno))
+        awaited = getattr(awaited, "cr_await", None)
+    return traceback.StackSummary.extract(frames).format()
 
 
 def _encodable(text: str) -> str:

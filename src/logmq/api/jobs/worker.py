@@ -335,8 +335,9 @@ class JobWorker:
             if not await self._wait(lambda: last.is_answered, self._cluster.timeout_s):
                 raise self._timed_out(last)
 
-    def _timed_out(self, hold: Hold) -> TimedOut:
-        retry = self._cluster.retry(f"acknowledge {hold}")
+    def _timed_out(self, hold: Hold, waited_s: float | None = None) -> TimedOut:
+        action = f"acknowledge {hold}"
+        retry = self._cluster.retry(action) if waited_s is None else Retry(action, waited_s)
         retry.error = self._acknowledging.error or TimedOut("the broker does not answer")
         retry.in_doubt = hold.is_in_doubt or self._acknowledging.error is None
         return retry.timed_out()
@@ -432,7 +433,8 @@ class JobWorker:
         has_work = any(hold.ack is not None and hold.ack.outcome is not Outcome.RETURN for hold in self._pending)
         timeout_s = self._cluster.timeout_s if has_work and not is_hurried else min(self._cluster.timeout_s, _GOODBYE_S)
         if not await self._wait(lambda: not self._pending and not self._polls, timeout_s) and self._pending:
-            _log.warning("%s; jobs whose acknowledgements are lost run again", self._timed_out(self._pending[0]))
+            error = self._timed_out(self._pending[0], timeout_s)
+            _log.warning("%s; jobs whose acknowledgements are lost run again", error)
 
     def close_soon(self) -> None:
         """Stop, and give up all jobs. An attempt counts if the program got the job from `stock`, except at Ctrl-C."""

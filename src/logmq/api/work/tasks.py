@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import traceback
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
+from logmq.api.jobs.reasons import awaited_frames
 from logmq.api.jobs.worker import Hold
 from logmq.api.session.session import ClientSession
 from logmq.api.work.dispatcher import Dispatcher
-from logmq.api.work.options import WorkOptions, check_handler, wrong_handler
+from logmq.api.work.options import WorkOptions, WrongHandler, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals
+from logmq.errors import LogMQError
+from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
+
+_log = logger("logmq.jobs")
 
 _CLEAN_UP_S = 1.0
 """How long `work` waits at its end for the tasks that it has cancelled. One may ignore that, and never end."""
@@ -46,8 +50,10 @@ class TaskExecutor:
             finally:
                 if self._tasks:
                     await asyncio.wait(self._tasks.values(), timeout=_CLEAN_UP_S)
-        if self._dispatcher.error is not None:
-            raise self._dispatcher.error
+        if (error := self._dispatcher.error) is not None:
+            if isinstance(error, LogMQError | WrongHandler):  # a background task is often awaited only at shutdown
+                _log.error("the worker of group %s has stopped: %s", self._handle.worker.plan.group, error)
+            raise error
 
     def start(self, hold: Hold) -> None:
         """Call the handler in a new task."""
@@ -56,11 +62,7 @@ class TaskExecutor:
 
     def stack(self, hold: Hold) -> list[str]:
         """The frames of the coroutines that the job's task awaits."""
-        frames, awaited = [], getattr(self._tasks[hold].get_coro(), "cr_await", None)
-        while (frame := getattr(awaited, "cr_frame", None)) is not None:
-            frames.append((frame, frame.f_lineno))
-            awaited = getattr(awaited, "cr_await", None)
-        return traceback.StackSummary.extract(frames).format()
+        return awaited_frames(self._tasks[hold])
 
     def cancel(self, hold: Hold) -> None:
         """Cancel the job's task."""

@@ -6,25 +6,27 @@ SUCCESSFUL, which is then not run again.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
+from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.conf import settings
 from django.db import close_old_connections, connections, reset_queries
 from django.tasks import Task, TaskContext
 from django.tasks.signals import task_finished, task_started
-from django.utils import timezone
+from django.utils import timezone, translation
 from django.utils.json import normalize_json
 from msgspec.structs import replace
 
 import logmq
-from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
+from logmq.api.jobs.reasons import TRACEBACK_TITLE, awaited_frames, reason_text, with_traceback
 from logmq.django.backend import TaskBackend
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.log_relay import logger
@@ -36,6 +38,8 @@ _log = logger("logmq.django")
 _TRACEBACK_SIZE_MAX = 16_000
 _ERRORS_MAX = 10
 """A result keeps the ends of its last tracebacks only, so that it stays within the size limit of a message."""
+_CANCEL_CHECK_S = 0.1
+"""How often the event loop of an async task checks whether to cancel it."""
 
 
 def run_job(
@@ -66,7 +70,9 @@ def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
 
 @contextmanager
 def _as_in_a_request() -> Iterator[None]:
-    """Close the database connections that are broken or older than `CONN_MAX_AGE`, before and afterwards."""
+    """Reset what an earlier task has left on this thread, and close broken or expired database connections."""
+    translation.deactivate()
+    timezone.deactivate()
     reset_queries()
     close_old_connections()
     try:
@@ -90,6 +96,7 @@ class _Attempt:
         self._job = job
         self._result = result
         self._task: Task | None = None
+        self._async_call: asyncio.Task[Any] | None = None
         self._ending = threading.Lock()
         """Held by the thread that ends the attempt."""
 
@@ -122,7 +129,28 @@ class _Attempt:
         task_result = self._backend._task_result(self._result, self._task)
         task_started.send(type(self._backend), task_result=task_result)
         context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
-        return normalize_json(self._task.call(*context, *task_result.args, **task_result.kwargs))
+        args, kwargs = [*context, *task_result.args], task_result.kwargs
+        if iscoroutinefunction(self._task.func):
+            return normalize_json(async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs)))
+        return normalize_json(self._task.call(*args, **kwargs))
+
+    async def _call_async(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Cancel the call at the time limit, or when its job is released: its event loop would delay the exit."""
+
+        def cancel_if_over() -> None:
+            if self._ending.locked() or self._is_given_up:
+                task.cancel()
+            else:
+                task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
+
+        task = self._async_call = cast("asyncio.Task[Any]", asyncio.current_task())
+        task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
+        return await call()
+
+    @property
+    def _is_given_up(self) -> bool:
+        """Whether the worker has released or retried the job, so that another attempt may be running."""
+        return bool(self._job._hold.given_up_because)
 
     @contextmanager
     def _time_limit(self, limit_s: float | None) -> Iterator[None]:
@@ -159,6 +187,8 @@ class _Attempt:
 
     def _fail(self, failure: Failure, reason: str) -> None:
         """Call this while the exception is being handled: Django logs it from its signal."""
+        if self._is_given_up:
+            return
         job, result = self._job, self._result
         is_last = job.attempt >= min(self._backend._options.attempts_max, job.max_attempts)
         result.errors = [*result.errors, failure][-_ERRORS_MAX:]
@@ -175,11 +205,11 @@ class _Attempt:
             _log.warning("task %s failed in attempt %d and is retried", result.call.id, job.attempt, exc_info=True)
 
     def _time_out(self, limit_s: float, thread: int) -> None:
-        frame = sys._current_frames().get(thread)
+        frames = self._frames(thread)
         if not self._ending.acquire(blocking=False):
             return
         message = f"the task exceeded the time limit of {limit_s:g} s"
-        entries = [TRACEBACK_TITLE, *(traceback.format_stack(frame) if frame else []), f"TimeoutError: {message}\n"]
+        entries = [TRACEBACK_TITLE, *frames, f"TimeoutError: {message}\n"]
         try:
             raise TimeoutError(message)
         except TimeoutError:
@@ -188,6 +218,13 @@ class _Attempt:
                 self._fail(failure, with_traceback(f"TimeoutError: {message}", entries))
         finally:
             connections.close_all()  # those that receivers have opened on this thread
+
+    def _frames(self, thread: int) -> list[str]:
+        """Where the task is now."""
+        if self._async_call is not None:
+            return awaited_frames(self._async_call)
+        frame = sys._current_frames().get(thread)
+        return traceback.format_stack(frame) if frame else []
 
     def _save(self, result: Result) -> None:
         _despite_outages(partial(self._backend._store.save, result))

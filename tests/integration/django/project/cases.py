@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -41,6 +42,14 @@ def until(is_so):
     while not is_so():
         assert time.monotonic() < deadline
         time.sleep(0.02)
+
+
+class TimerAfterStart(threading.Timer):
+    """Expires as soon as a task has started."""
+
+    def run(self):
+        until(lambda: jobs.seen)
+        self.function(*self.args)
 
 
 class WithBroker:
@@ -197,6 +206,41 @@ class Tasks(WithBroker, SimpleTestCase):
         result = finished(jobs.wait_for_gate.enqueue(), "--time-limit=0.05")
         self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", TimeoutError))
         self.assertIn("exceeded the time limit of 0.05 s\nTraceback", self.queue.list_jobs("dead")[0].error)
+
+    def test_the_time_limit_cancels_an_async_task(self):
+        with mock.patch("threading.Timer", TimerAfterStart):
+            result = finished(jobs.hang.enqueue(), "--time-limit=20")
+        self.assertEqual((result.errors[0].exception_class, jobs.seen), (TimeoutError, ["waiting", "cancelled"]))
+        self.assertIn("await asyncio.sleep(40)", result.errors[0].traceback)
+
+    def release(self, task):
+        """Stop the worker during a task, and let the task's thread end. Returns the task's result."""
+
+        def stop(**_):
+            threads.append(threading.current_thread())
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+
+        result, threads = task.enqueue(), []
+        self.listen(task_started, stop)
+        work("--grace-period=0")
+        jobs.gate.set()
+        threads[0].join()
+        return task.get_result(result.id)
+
+    def test_a_released_async_task_is_cancelled(self):
+        """Otherwise its event loop would keep the process from exiting."""
+        result = self.release(jobs.hang)
+        self.assertEqual((jobs.seen, result.errors, self.queue.info().ready), (["waiting", "cancelled"], [], 1))
+
+    def test_the_failure_of_a_released_task_is_not_stored(self):
+        """It could overwrite the result of the worker that has the task now."""
+        result = self.release(jobs.fail_after_gate)
+        self.assertEqual((result.is_finished, result.errors, self.queue.info().ready), (False, [], 1))
+
+    def test_a_task_does_not_inherit_the_language_and_time_zone_of_the_last_one(self):
+        jobs.localize.enqueue()
+        finished(jobs.localize.enqueue())
+        self.assertEqual(jobs.seen, [("en-us", "America/Chicago")] * 2)
 
     def test_a_result_is_stored_after_a_restart_of_the_broker(self):
         result = jobs.wait_for_gate.enqueue()

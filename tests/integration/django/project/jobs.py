@@ -1,5 +1,6 @@
 """The tasks of the project."""
 
+import asyncio
 import os
 import sys
 import threading
@@ -7,6 +8,7 @@ import threading
 from asgiref.sync import sync_to_async
 from django.db import connections
 from django.tasks import task
+from django.utils import timezone, translation
 
 seen = []
 gate = threading.Event()
@@ -53,6 +55,29 @@ async def query_async():
 def wait_for_gate():
     seen.append("waiting")
     return gate.wait(60)
+
+
+@task
+def fail_after_gate():
+    wait_for_gate.func()
+    raise ValueError("too late")
+
+
+@task
+async def hang():
+    asyncio.get_running_loop().call_soon(seen.append, "waiting")
+    try:
+        await asyncio.sleep(40)
+    except asyncio.CancelledError:
+        seen.append("cancelled")
+        raise
+
+
+@task
+def localize():
+    seen.append((translation.get_language(), timezone.get_current_timezone_name()))
+    translation.activate("de")
+    timezone.activate("Europe/Berlin")
 
 
 @task

@@ -38,7 +38,7 @@ class Command(BaseCommand):
             default=GRACE_PERIOD_S,
             help="How long running tasks may take when the worker stops (default: %(default)s).",
         )
-        add("--timeout", **seconds, help="Exit after this long without a task. With 0, exit when the queues are empty.")
+        add("--timeout", **seconds, help="Exit after this long without a task. With 0, exit as soon as none can start.")
 
     def handle(self, **flags: Any) -> None:
         """Work until there is a reason to stop. Raises: CommandError."""

@@ -244,7 +244,7 @@ class Queue(Generic[T]):
         """Return one job: its state, which can also be `"finished"`, its attempts and its last error.
 
         `job` is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A job is finished if it was
-        done, cancelled, skipped as a duplicate or discarded. Raises `UnknownJob` if the topic never had such a message.
+        done, cancelled, skipped as a duplicate, discarded or lost. Raises `UnknownJob` if there never was such a job.
         """
         return self._call(lambda admin: admin.job(job))._typed(self._codec)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -155,10 +157,34 @@ def test_the_command_line_imports_a_registry_and_decodes_with_it() -> None:
         assert json.loads(command("consume", "t", "--decode", server)[1]) == {"b": 7}
 
         assert register(target.registry_url, "here") == register(url, "there") == 5
+        ask(target.registry_url, "POST /subjects/there/versions", {"schema": record("there", "different")})
+        ask(url, "POST /subjects/holder/versions", holding("holder", "there"))
         register(url, "later")
         code, words = command("schema", "import", url, server)
-        assert code == 1 and "there, version 1" in words and "already given to another schema" in words
-        assert ask(target.registry_url, "GET /subjects") == ["a/b", "here", "later"]
+        assert code == 1 and "there, version 1" in words and "already has id 6" in words
+        assert "holder, version 1: it refers to version 1 of subject 'there', which was not imported" in words
+        assert ask(target.registry_url, "GET /subjects") == ["a/b", "here", "later", "there"]
+
+
+def test_the_command_line_lists_more_than_fits_into_one_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logmq.broker.registry.lookups.REGISTRY_PAGE_SIZE_MAX", 2 * len(record("A")))
+    with logmq.Broker() as broker:
+        for name in "ABCDE":
+            register(broker.registry_url, name)
+        assert command("schema", "list", f"--server={broker.address}")[1].split()[4::4] == list("ABCDE")
+
+
+@pytest.mark.long
+def test_a_terminated_import_puts_the_mode_back() -> None:
+    with logmq.Broker() as source, logmq.Broker() as target:
+        for number in range(200):
+            register(source.registry_url, f"S{number}")
+        arguments = ["schema", "import", source.registry_url, f"--server={target.address}"]
+        with subprocess.Popen([sys.executable, "-m", "logmq", *arguments]) as process:
+            while not ask(target.registry_url, "GET /subjects"):
+                assert process.poll() is None
+            process.terminate()
+        assert ask(target.registry_url, "GET /mode") == {"mode": "READWRITE"}
 
 
 # -- losses of data ----------------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.errors import MigrationRefused
 from logmq.payloads.budget import UndecodablePayload
 from logmq.payloads.registry.site import NotThere, Site
-from logmq.wire.http.registry import NewSchema, SchemaAnswer
+from logmq.wire.http.registry import LATEST, NewSchema, SchemaAnswer
 
 T = TypeVar("T")
 
@@ -97,14 +97,14 @@ class Import:
     def __init__(self, link: HttpLink, report: Callable[[str], None]) -> None:
         self._link = link
         self._report = report
-        self.imported: list[Place] = []
+        self.imported: dict[Place, None] = {}
         self.problem_count = 0
 
     async def run(self, contents: Contents) -> str:
         """Import with the registry in import mode, and then put its mode back. Returns that. Raises: ClientError."""
         before = await self._link.ask("GET", "/mode")
-        await self._link.ask("PUT", "/mode?force=true", b'{"mode": "IMPORT"}')
         try:
+            await self._link.ask("PUT", "/mode?force=true", b'{"mode": "IMPORT"}')
             await self._copy(contents)
         finally:
             await self._link.ask("PUT", "/mode?force=true", before)
@@ -113,13 +113,8 @@ class Import:
     async def _copy(self, contents: Contents) -> None:
         with progress("importing", len(contents.versions), unit="versions") as shown:
             for subject, number in contents.in_order():
-                found = contents.versions[subject, number]
-                body = NewSchema(
-                    found.schema, found.schema_type, found.references, found.metadata, found.rule_set, number, found.id,
-                    found.guid,
-                )  # fmt: skip
-                if await self._send(f"{subject}, version {number}", "POST", f"{subject_path(subject)}/versions", body):
-                    self.imported.append((subject, number))
+                if await self._copy_version(subject, number, contents.versions[subject, number]):
+                    self.imported[subject, number] = None
                 shown.advance(1, 1)
         for subject, number in reversed(self.imported):
             if (subject, number) in contents.deleted:
@@ -127,11 +122,27 @@ class Import:
         for path, config in contents.configs.items():
             await self._send(path, "PUT", path, config)
 
+    async def _copy_version(self, subject: str, number: int, found: SchemaAnswer) -> bool:
+        what = f"{subject}, version {number}"
+        for one in found.references or ():
+            # The broker may have another schema under that number, with which records would be decoded wrongly.
+            if one.version != LATEST and (one.subject, one.version) not in self.imported:
+                reason = f"it refers to version {one.version} of subject '{one.subject}', which was not imported"
+                return self._refused(what, reason)
+        body = NewSchema(
+            found.schema, found.schema_type, found.references, found.metadata, found.rule_set, number, found.id,
+            found.guid,
+        )  # fmt: skip
+        return await self._send(what, "POST", f"{subject_path(subject)}/versions", body)
+
     async def _send(self, what: str, method: str, path: str, body: object = None) -> bool:
         try:
             await self._link.ask(method, path, b"" if body is None else msgspec.json.encode(body))
         except RequestRefused as error:
-            self.problem_count += 1
-            self._report(f"{what}: {error}")
-            return False
+            return self._refused(what, str(error))
         return True
+
+    def _refused(self, what: str, reason: str) -> bool:
+        self.problem_count += 1
+        self._report(f"{what}: {reason}")
+        return False

@@ -13,17 +13,18 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.exits import ExitCode
 from logmq.cli.http_calls import over_http
-from logmq.cli.interrupts import run
+from logmq.cli.interrupts import run, run_until_terminated
 from logmq.cli.options import OutputFormat, format_option
 from logmq.cli.passwords import existing_password
-from logmq.cli.registry_import import Import, read_registry, subject_path
+from logmq.cli.registry_import import Contents, Import, read_registry, subject_path
 from logmq.cli.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
-from logmq.client.http_link import HttpLink
+from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.config.kinds import SITE
 from logmq.limits import REGISTRY_PAGE_COUNT_MAX
 from logmq.payloads.registry.site import Site
-from logmq.wire.http.registry import SchemaAnswer, SkippedIds
+from logmq.wire.http.registry import ErrorCode, SchemaAnswer, SkippedIds
 
 T = TypeVar("T")
 
@@ -51,10 +52,17 @@ def list_schemas(subject: str | None, server: Address, output: OutputFormat) -> 
 
 async def _newest(link: HttpLink) -> list[SchemaAnswer]:
     found: list[SchemaAnswer] = []
+    limit = REGISTRY_PAGE_COUNT_MAX
     while True:
-        page = await _get(link, f"/schemas?latestOnly=true&offset={len(found)}", list[SchemaAnswer])
+        try:
+            page = await _get(link, f"/schemas?latestOnly=true&offset={len(found)}&limit={limit}", list[SchemaAnswer])
+        except RequestRefused as error:
+            if error.code != str(ErrorCode.SCHEMA_TOO_LARGE) or limit == 1:
+                raise
+            limit //= 2
+            continue
         found += page
-        if len(page) < REGISTRY_PAGE_COUNT_MAX:
+        if len(page) < limit:
             return found
 
 
@@ -103,12 +111,13 @@ def show(subject: str, version: int | None, server: Address, output: OutputForma
 def import_schemas(url: str, password_file: str | None, ca: Path | None, server: Address) -> None:
     """Copy another registry's subjects with their ids. It can be repeated."""
     contents = run(read_registry(Site(_with_password(url, password_file), ca)))
+    run_until_terminated(_write(contents, server))  # so that SIGTERM does not leave the registry in import mode
 
-    async def write(link: HttpLink) -> tuple[Import, str]:
+
+async def _write(contents: Contents, server: Address) -> None:
+    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
         work = Import(link, lambda problem: click.echo(visible_text(problem), err=True))
-        return work, await work.run(contents)
-
-    work, mode = over_http(server, write)
+        mode = await work.run(contents)
     subject_count = len({subject for subject, _ in work.imported})
     click.echo(
         f"imported {len(work.imported)} of {len(contents.versions)} versions; subjects: {subject_count}", err=True

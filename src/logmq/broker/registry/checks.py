@@ -27,12 +27,14 @@ def invalid_schema(reason: str) -> RegistryError:
 
 
 def pinned(table: RegistryTable, content: Content, *, deleted: bool) -> Content:
-    """The content with the numbers of the versions that it refers to, in place of `LATEST`. Raises: RegistryError."""
-    references = [
-        Reference(one.name, one.subject, _referenced(table, one, deleted=deleted).version.number)
-        for one in content.references
-    ]
-    return msgspec.structs.replace(content, references=tuple(references))
+    """The content with the ids that it refers to, and version numbers in place of `LATEST`. Raises: RegistryError."""
+    references, ids = [], {}
+    for one in content.references:
+        version = _referenced(table, one, deleted=deleted).version
+        references.append(Reference(one.name, one.subject, version.number))
+        ids[one.subject, version.number] = version.schema_id
+    referenced_ids = tuple(ids[place] for place in sorted(ids))
+    return msgspec.structs.replace(content, references=tuple(references), referenced_ids=referenced_ids)
 
 
 def _referenced(table: RegistryTable, reference: Reference, *, deleted: bool) -> Found:

@@ -24,6 +24,13 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
     references: tuple[Reference, ...] = ()
     metadata: str | None = None
     rule_set: str | None = None
+    referenced_ids: tuple[int, ...] = ()
+    """The ids of the schemas in `referenced`: after a permanent deletion, a version number can name another schema."""
+
+    @property
+    def referenced(self) -> list[tuple[str, int]]:
+        """The subject and number of each version that it refers to, sorted."""
+        return sorted({(reference.subject, reference.version) for reference in self.references})
 
     @property
     def size(self) -> int:

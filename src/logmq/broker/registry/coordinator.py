@@ -103,6 +103,9 @@ class Coordinator:
             self._skip_ids("the cluster was restored or moved", self.clock.now_ms())
         elif loss_ms and self._next_id <= clock_id(loss_ms):
             self._skip_ids("the newest data may have been lost", loss_ms)
+        elif self._next_id > table.next_id:
+            counts = {"next_id": self._next_id, "next_id_in_table": table.next_id}
+            _log.warning("the schema registry may have lost schemas, or failed to store the last one", extra=counts)
 
     async def skip_ids(self, author: Author) -> int:
         """Continue above every id that may have been given out until now. Returns the next one."""

@@ -55,6 +55,16 @@ def version_of(table: RegistryTable, subject: str, number: int, *, deleted: bool
     return version
 
 
+def id_of(table: RegistryTable, subject: str, number: int) -> int | None:
+    """The id of a version's schema. If the version was lost, the schemas that refer to it still know that."""
+    if (version := version_or_none(table, subject, number, deleted=True)) is not None:
+        return version.schema_id
+    for referrer in table.referrers.get((subject, number), ()):
+        content = table.schemas[referrer].content
+        return dict(zip(content.referenced, content.referenced_ids, strict=False)).get((subject, number))
+    return None
+
+
 def with_schema(table: RegistryTable, version: Version) -> Found:
     """A version of the table with its schema."""
     return Found(version, table.schemas[version.schema_id])

@@ -19,7 +19,7 @@ from logmq.broker.registry.coordinator import Author, Coordinator
 from logmq.broker.registry.lookups import Found
 from logmq.broker.registry.settings import IMPORT, SubjectConfig
 from logmq.broker.registry.table import WRITING, Deleted, RegistryTable, Row, Schema, Version
-from logmq.errors import RegistryError
+from logmq.errors import RegistryError, RetriableError
 from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode
 
 
@@ -49,15 +49,15 @@ class _Basis(Struct, frozen=True):
     versions: list[Version]
     config: SubjectConfig
     mode: str
+    next_number: int
 
     @classmethod
     def of(cls, table: RegistryTable, subject: str) -> _Basis:
         versions = lookups.versions_of(table, subject, deleted=True)
-        return cls(versions, settings.config_of(table, subject), settings.in_effect(table, "mode", subject))
-
-    @property
-    def next_number(self) -> int:
-        return self.versions[-1].number + 1 if self.versions else 1
+        number = versions[-1].number + 1 if versions else 1
+        while (subject, number) in table.referrers:  # this version was lost, and other schemas still mean it
+            number += 1
+        return cls(versions, settings.config_of(table, subject), settings.in_effect(table, "mode", subject), number)
 
 
 class Registrar:
@@ -196,7 +196,8 @@ class Registrar:
         table, owner = self._table, author.principal
         if _Basis.of(table, self._subject) != basis:
             return None
-        pinned(table, content, deleted=basis.mode == IMPORT)
+        if pinned(table, content, deleted=basis.mode == IMPORT) != content:
+            raise RetriableError("a version that the schema refers to was replaced while it was checked")
         if self._given.id is not None:
             schema = self._imported(self._given.id, content, number, owner)
         elif ids := table.ids_by_content.get(content):
@@ -222,9 +223,8 @@ class Registrar:
 
     def _imported(self, schema_id: int, content: Content, number: int, owner: str) -> Schema:
         table = self._table
-        there = table.subjects.get(self._subject, {}).get(number)
-        if there is not None and there.schema_id != schema_id:
-            raise _not_permitted(f"Version {number} of subject '{self._subject}' already has id {there.schema_id}")
+        if (there := lookups.id_of(table, self._subject, number)) not in {None, schema_id}:
+            raise _not_permitted(f"Version {number} of subject '{self._subject}' already has id {there}")
         schema, retired = table.schemas.get(schema_id), table.retired.get(schema_id)
         if (schema and schema.content != content) or (retired and retired.digest not in {None, content.digest}):
             raise _not_permitted(f"Id {schema_id} was already given to another schema, and cannot be overwritten")

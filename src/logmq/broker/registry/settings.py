@@ -13,7 +13,7 @@ from logmq.broker.registry.table import GLOBAL, RegistryTable, Setting, SettingK
 from logmq.errors import RegistryError, shown
 from logmq.limits import KIB, REGISTRY_METADATA_SIZE_MAX
 from logmq.schemas import LEVELS, Level
-from logmq.wire.http.registry import ErrorCode
+from logmq.wire.http.registry import ErrorCode, Metadata, RuleSet
 
 LEVEL = "compatibilityLevel"
 READWRITE, READONLY, IMPORT = "READWRITE", "READONLY", "IMPORT"
@@ -34,6 +34,15 @@ class SubjectConfig(Struct, frozen=True, rename="camel"):
     override_metadata: dict[str, Any] | None = None
     default_rule_set: dict[str, Any] | None = None
     override_rule_set: dict[str, Any] | None = None
+
+
+class _Inherited(Struct, rename="camel"):
+    """The fields of a config that become part of schemas, as clients parse them."""
+
+    default_metadata: Metadata | None = None
+    override_metadata: Metadata | None = None
+    default_rule_set: RuleSet | None = None
+    override_rule_set: RuleSet | None = None
 
 
 def own(table: RegistryTable, kind: SettingKind, subject: str) -> str | None:
@@ -73,6 +82,7 @@ def changed_config(table: RegistryTable, subject: str, changes: str, owner: str)
         fields[LEVEL] = _one_of(LEVELS, fields[LEVEL], ErrorCode.INVALID_COMPATIBILITY_LEVEL, "compatibility level")
     try:
         msgspec.convert(fields, SubjectConfig)
+        msgspec.convert(fields, _Inherited)
     except msgspec.ValidationError as error:
         raise RegistryError(ErrorCode.INVALID_COMPATIBILITY_LEVEL, f"Invalid config: {error}") from None
     if len(text := json_text(fields)) > REGISTRY_METADATA_SIZE_MAX:

@@ -207,15 +207,15 @@ class RegistryTable(Table[Row]):
         own = (schema_id,)
         self.ids_by_content[content] = self.ids_by_content.get(content, ()) + own
         self.ids_by_guid[schema.guid] = self.ids_by_guid.get(schema.guid, ()) + own
-        for reference in content.references:
-            self.referrers.setdefault((reference.subject, reference.version), {})[schema_id] = None
+        for referenced in content.referenced:
+            self.referrers.setdefault(referenced, {})[schema_id] = None
 
     def _remove_schema(self, schema_id: int) -> Schema:
         schema = self.schemas.pop(schema_id)
         self._refund(schema)
         _unlist(self.ids_by_content, schema.content, schema_id)
         _unlist(self.ids_by_guid, schema.guid, schema_id)
-        for referenced in {(reference.subject, reference.version) for reference in schema.content.references}:
+        for referenced in schema.content.referenced:
             _discard(self.referrers, referenced, schema_id)
         return schema
 

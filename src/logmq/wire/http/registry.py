@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Raw, Struct
 
@@ -62,6 +62,42 @@ class Reference(Struct, frozen=True, gc=False):
     name: str
     subject: str
     version: _Number
+
+
+_Scalar = str | int | float | bool | None
+"""What Java's clients accept as text."""
+
+
+class Metadata(Struct, frozen=True):
+    """The fields of a schema's metadata that clients parse."""
+
+    tags: dict[str, list[str]] | None = None
+    properties: dict[str, _Scalar] | None = None
+    sensitive: list[str] | None = None
+
+
+class Rule(Struct, frozen=True, rename="camel"):
+    """A rule that clients run."""
+
+    name: str | None = None
+    doc: str | None = None
+    kind: Literal["TRANSFORM", "CONDITION"] | None = None
+    mode: Literal["UPGRADE", "DOWNGRADE", "UPDOWN", "WRITE", "READ", "WRITEREAD"] | None = None
+    type: str | None = None
+    tags: list[str] | None = None
+    params: dict[str, _Scalar] | None = None
+    expr: str | None = None
+    on_success: str | None = None
+    on_failure: str | None = None
+    disabled: bool | None = None
+
+
+class RuleSet(Struct, frozen=True, rename="camel"):
+    """The fields of a schema's rule set that clients parse."""
+
+    migration_rules: list[Rule] | None = None
+    domain_rules: list[Rule] | None = None
+    encoding_rules: list[Rule] | None = None
 
 
 class NewSchema(Struct, frozen=True, rename="camel", omit_defaults=True):

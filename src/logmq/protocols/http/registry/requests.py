@@ -23,7 +23,7 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import decoded, json_of
 from logmq.schemas.limits import REFERENCES_MAX
 from logmq.wire.acl import Operation, ResourceType
-from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode, NewSchema
+from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode, Metadata, NewSchema, RuleSet
 
 T = TypeVar("T")
 
@@ -145,19 +145,29 @@ async def submission_of(request: Request) -> Submission:
         raise RegistryError(ErrorCode.SCHEMA_TOO_LARGE, f"A schema may refer to {REFERENCES_MAX} others")
     for reference in references:
         access_of(request).require(Operation.READ, ResourceType.SUBJECT, reference.subject)
-    metadata, rule_set = object_in(bytes(given.metadata), "metadata"), object_in(bytes(given.rule_set), "ruleSet")
     content = Content(
         given.schema_type or "AVRO",
         given.schema or "",
         references,
-        None if metadata is None else json_text(metadata),
-        None if rule_set is None else json_text(rule_set),
+        _attachment(bytes(given.metadata), "metadata", Metadata),
+        _attachment(bytes(given.rule_set), "ruleSet", RuleSet),
     )
     schema_id = None if given.id == -1 else given.id
     guid = None if given.guid is None or schema_id is None else guid_in(given.guid)
     if given.guid is not None and schema_id is not None and guid is None:
         raise invalid_schema(f"{shown(given.guid)} is not a GUID")
     return Submission(subject_of(request), content, flag(request, "normalize"), given.version or 0, schema_id, guid)
+
+
+def _attachment(data: bytes, what: str, kind: type[Metadata | RuleSet]) -> str | None:
+    """Metadata or rules as they are stored. If they were malformed, clients could not fetch the schema."""
+    if (fields := object_in(data, what)) is None:
+        return None
+    try:
+        msgspec.convert(fields, kind)
+    except msgspec.ValidationError as error:
+        raise InvalidInput(f"the {what} is not valid: {error}") from None
+    return json_text(fields)
 
 
 def guid_in(text: str) -> str | None:

@@ -13,7 +13,7 @@ from tests.unit.protocols.http.registry.stage import Api, holding, opened, recor
 
 from logmq.broker.registry.coordinator import Coordinator
 from logmq.broker.registry.ids import clock_id, wait_ms
-from logmq.broker.registry.table import NextId, RegistryTable
+from logmq.broker.registry.table import Deleted, NextId, RegistryTable
 from logmq.errors import Unavailable
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
 
@@ -104,3 +104,33 @@ async def test_skipping_ids_is_stored(tmp_path: Path) -> None:
         assert await api("POST /schemas/skip-ids") == {"nextId": clock_id(TODAY_MS) + 1}
     async with opened(tmp_path) as (_, api):
         assert await api.register("s", ONE) == clock_id(TODAY_MS) + 1
+
+
+async def test_a_retired_id_is_not_imported_with_another_schema_behind_its_reference(api: Api) -> None:
+    await api.register("A", ONE)
+    assert await api.register("B", **holding("B", "A")) == 2
+    for call in ("B", "B?permanent=true", "A", "A?permanent=true"):
+        await api(f"DELETE /subjects/{call}")
+    await api.register("A", TWO)
+    await api("PUT /mode/B", {"mode": "IMPORT"})
+    assert await api.error("POST /subjects/B/versions", {**holding("B", "A"), "id": 2}) == 42205
+
+
+async def test_a_lost_version_that_is_referred_to_is_replaced_only_by_itself(api: Api, http: HttpStage) -> None:
+    await api.register("A", ONE)
+    await api.register("B", **holding("B", "A"))
+    http.broker.registry.coordinators.of(0).table.apply(Deleted("A", [1], is_permanent=True))  # as if it were damaged
+    assert (await api("POST /subjects/A/versions", {"schema": TWO}))["version"] == 2
+    await api("PUT /mode/A?force=true", {"mode": "IMPORT"})
+    assert await api.error("POST /subjects/A/versions", {"schema": THREE, "id": 9, "version": 1}) == 42205
+    assert await api.register("A", ONE, id=1, version=1) == 1
+
+
+async def test_a_table_that_is_older_than_the_count_is_reported(
+    api: Api, http: HttpStage, caplog: pytest.LogCaptureFixture
+) -> None:
+    await api.register("s", ONE)
+    table = http.broker.registry.coordinators.of(0).table
+    for one, is_reported in ((table, False), (RegistryTable(table.store, PARTITION), True)):
+        await Coordinator(one, http.broker._meta, http.clock, "").skip_lost_ids()
+        assert ("may have lost schemas" in caplog.text) == is_reported

@@ -92,3 +92,18 @@ async def test_a_full_registry_refuses_until_something_is_deleted(
     await api("DELETE /subjects/s")
     await api("DELETE /subjects/s?permanent=true")
     await api.register("t", ONE)
+
+
+async def test_metadata_and_rules_that_clients_cannot_parse_are_refused(api: Api) -> None:
+    """Later versions would inherit them."""
+    for name, fields in (
+        ("Metadata", {"properties": [1]}),
+        ("Metadata", {"tags": {"a": "PII"}}),
+        ("RuleSet", {"domainRules": [5]}),
+        ("RuleSet", {"migrationRules": [{"name": "a", "kind": "condition"}]}),
+    ):
+        assert await api.error("POST /subjects/s/versions", {"schema": ONE, name[0].lower() + name[1:]: fields}) == 400
+        for layer in ("default", "override"):
+            assert await api.error("PUT /config/s", {layer + name: fields}) == 42203
+    metadata = {"properties": {"a": 1}, "tags": None, "unknown": [{}]}
+    assert (await api("POST /subjects/s/versions", {"schema": ONE, "metadata": metadata}))["metadata"] == metadata

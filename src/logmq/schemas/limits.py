@@ -36,6 +36,10 @@ WORKER_MEMORY_MAX = 1024**3
 WORKERS_MAX = 4
 """Worker processes, so that a few slow schemas do not hold up the others."""
 
+SLOW_CALL_S = 2.0
+SLOW_CALLS_MAX = 2
+"""Only so many workers go on with a call that has taken this long, so that the others are soon free again."""
+
 WORKER_PATIENCE_S = 1.0
 """How long a call waits for a busy worker before it starts another. Most calls take a millisecond."""
 

@@ -12,13 +12,21 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import msgspec
 
 from logmq.schemas import errors
 from logmq.schemas.errors import CheckerUnavailable, InvalidSchema, SchemaTooComplex
-from logmq.schemas.limits import WORK_TIME_MAX_S, WORKER_IDLE_S, WORKER_PATIENCE_S, WORKERS_MAX
+from logmq.schemas.limits import (
+    SLOW_CALL_S,
+    SLOW_CALLS_MAX,
+    WORK_TIME_MAX_S,
+    WORKER_IDLE_S,
+    WORKER_PATIENCE_S,
+    WORKERS_MAX,
+)
 from logmq.schemas.messages import SIZE, Request, Response, framed
 from logmq.schemas.values import Source
 
@@ -33,6 +41,7 @@ class Workers:
         self._all: set[_Worker] = set()
         self._idle: dict[_Worker, asyncio.TimerHandle] = {}
         self._first_in_line = asyncio.Lock()
+        self._slow_calls = asyncio.Semaphore(SLOW_CALLS_MAX)
         self._changed = asyncio.Event()
         self._is_closed = False
 
@@ -42,9 +51,37 @@ class Workers:
             request = framed(Request(operation, sources, words, WORK_TIME_MAX_S))
         except UnicodeEncodeError:
             raise InvalidSchema("the schema is not valid Unicode: it has half of a surrogate pair") from None
+        response = await self._exchange(request)
+        if response.error:
+            raise getattr(errors, response.error)(*response.texts)
+        return response.texts
+
+    async def _exchange(self, request: bytes) -> Response:
+        """A call that turns out to be slow while too many others are is stopped, and starts over after them."""
+        with suppress(TimeoutError):
+            async with self._worker() as worker, asyncio.timeout(None) as deadline:
+                watching = asyncio.create_task(self._watch(deadline))
+                try:
+                    return await worker.exchange(request)
+                finally:
+                    watching.cancel()
+        async with self._slow_calls, self._worker() as worker:
+            return await worker.exchange(request)
+
+    async def _watch(self, deadline: asyncio.Timeout) -> None:
+        """After a while, count a call as slow until this is cancelled, or stop it if there are too many."""
+        await asyncio.sleep(SLOW_CALL_S)
+        if self._slow_calls.locked():
+            deadline.reschedule(0)
+        else:
+            async with self._slow_calls:
+                await asyncio.Future()
+
+    @asynccontextmanager
+    async def _worker(self) -> AsyncIterator[_Worker]:
         worker = await self._take()
         try:
-            response = await worker.exchange(request)
+            yield worker
         except BaseException:  # also if cancelled, since the next caller would get this answer
             self._stop(worker)
             raise
@@ -53,9 +90,6 @@ class Workers:
         else:
             self._idle[worker] = asyncio.get_running_loop().call_later(WORKER_IDLE_S, self._stop, worker)
             self._changed.set()
-        if response.error:
-            raise getattr(errors, response.error)(*response.texts)
-        return response.texts
 
     def close(self) -> None:
         """Stop all workers."""

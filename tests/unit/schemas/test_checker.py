@@ -122,6 +122,35 @@ async def test_a_slow_check_holds_up_nobody_and_ends_when_it_is_cancelled(
     assert busy.returncode == -signal.SIGKILL
 
 
+async def test_slow_checks_leave_a_worker_for_the_others(
+    checker: SchemaChecker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in {"WORKERS_MAX": 2, "WORKER_PATIENCE_S": 0, "WORK_TIME_MAX_S": 100, "SLOW_CALL_S": 0}.items():
+        monkeypatch.setattr(workers, name, value)
+    checker._workers._slow_calls = asyncio.Semaphore(1)
+    slow = [exploding_check(checker) for _ in range(3)]
+    while len(checker._workers._slow_calls._waiters or ()) < 2:  # noqa: ASYNC110 - nothing signals it
+        await asyncio.sleep(0.01)
+    monkeypatch.setattr(workers, "SLOW_CALL_S", 100)
+    assert (await checker.parse(INT)).canonical == '"int"'
+    assert not any(each.done() for each in slow)
+    await checker.close()
+    assert [type(each) for each in await asyncio.gather(*slow, return_exceptions=True)] == [CheckerUnavailable] * 3
+
+
+async def test_a_mismatch_in_a_much_used_avro_type_is_reported_once(checker: SchemaChecker) -> None:
+    """There are 2 to the power of 60 paths to it."""
+
+    def nested(kind: Any) -> Source:
+        for level in range(60):
+            fields = [{"name": "a", "type": kind}, {"name": "b", "type": f"N{level - 1}" if level else "int"}]
+            kind = {"type": "record", "name": f"N{level}", "fields": fields}
+        return source("AVRO", kind)
+
+    (message,) = await checker.check(nested("int"), [(1, nested("long"))], "BACKWARD")
+    assert message.startswith("TYPE_MISMATCH at N59" + ".a" * 60)
+
+
 async def test_closing_fails_running_and_waiting_calls(checker: SchemaChecker) -> None:
     calls = [exploding_check(checker), exploding_check(checker)]
     await asyncio.sleep(0)

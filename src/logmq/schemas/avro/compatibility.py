@@ -55,7 +55,9 @@ class _Checker(avro.compatibility.ReaderWriterCompatibilityChecker):
         """The library compares the fields of records even if their names differ, as most in two large unions do."""
         if reader.type == writer.type == "record" and not _is_named_alike(reader, writer):
             return avro.compatibility.check_schema_names(reader, writer, location)
-        return super().calculate_compatibility(reader, writer, location)
+        result = super().calculate_compatibility(reader, writer, location)
+        del result.incompatibilities[1:]  # it has one for each path to a mismatch, and types can be used many times
+        return result
 
 
 class _Essentials:

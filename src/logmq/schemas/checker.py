@@ -34,6 +34,11 @@ class SchemaChecker:
         async with _deadline():
             return (await self._workers.call("serialized", [source]))[0]
 
+    async def written_out(self, source: Source) -> str:
+        """The normalized text of an Avro schema with the types of its references in it."""
+        async with _deadline():
+            return (await self._workers.call("written_out", [source]))[0]
+
     async def check(self, new: Source, earlier: Sequence[tuple[int, Source]], level: Level) -> list[str]:
         """Return why `new` may not follow the earlier versions at this level; nothing if it may.
 

@@ -40,6 +40,12 @@ def serialized(source: Source) -> list[str]:
     return [schema.serialized()]
 
 
+def written_out(source: Source) -> list[str]:
+    """The normalized text of an Avro schema with the types of its references in it."""
+    schema: Any = _parsed(source)
+    return [schema.written_out()]
+
+
 def problems(new: Source, old: Source, level: Level, old_name: str) -> list[str]:
     """Why `new` may not follow `old` at this level, which is not NONE. The messages call the latter `old_name`."""
     if new.type != old.type:

@@ -91,6 +91,30 @@ class Checks:
         references = sorted(set(content.references), key=lambda one: (one.subject, one.version, one.name))
         return msgspec.structs.replace(content, text=forms.normalized, references=tuple(references))
 
+    async def with_references(self, table: RegistryTable, content: Content, versions: Sequence[Found]) -> Content:
+        """The text and references of the newest of these versions that is this Avro schema if they are written out.
+
+        Java's serializer sends schemas in that form. Without such a version, the content stays as it is.
+        """
+        if content.type != "AVRO" or content.references:
+            return content
+        wanted = None
+        with _refusing():
+            async with asyncio.timeout(CALL_TIME_MAX_S):
+                for one in reversed(versions):
+                    if (stored := one.schema.content).type == "AVRO" and stored.references:
+                        wanted = wanted or await self._checker.written_out(_source(table, content))
+                        if wanted == await self._written_out(table, stored):
+                            return msgspec.structs.replace(stored, metadata=content.metadata, rule_set=content.rule_set)
+        return content
+
+    async def _written_out(self, table: RegistryTable, stored: Content) -> str | None:
+        """None if a reference is lost or the schema is too complex, which must not block the rest of its subject."""
+        try:
+            return await self._checker.written_out(_source(table, stored))
+        except (RegistryError, schemas.InvalidSchema):
+            return None
+
     async def problems(
         self, table: RegistryTable, content: Content, earlier: Sequence[Found], config: SubjectConfig
     ) -> list[str]:

@@ -75,6 +75,7 @@ class Registrar:
         lookups.check_subject(self._table, self._subject, deleted=deleted)
         content = await self._canonical(self._given.content)
         found = self._existing(content, lookups.versions_of(self._table, self._subject, deleted=deleted))
+        found = found or await self._written_out(content, deleted=deleted)
         if found is None:
             raise lookups.schema_not_found()
         return found
@@ -95,7 +96,10 @@ class Registrar:
     async def register(self, author: Author, *, force: bool) -> Outcome:
         """Add the schema as a version, unless it is one. `force` skips the check of its compatibility."""
         content = await self._canonical(self._text_or_latest())
-        if (found := self._registered(content)) is not None:
+        found = self._registered(content)
+        if found is None and self._given.id is None and not self._given.version:
+            found = await self._written_out(content, deleted=False)
+        if found is not None:
             return Outcome(found, is_new=False)
         async with self._table.lock(("subject", self._subject)):
             while (found := self._registered(content)) is None:
@@ -147,6 +151,13 @@ class Registrar:
             table, versions, self._completed(content)
         )
         return None if found is None else lookups.with_schema(table, found)
+
+    async def _written_out(self, content: Content, *, deleted: bool) -> Found | None:
+        """The version that is this schema if its references are written out."""
+        table, subject = self._table, self._subject
+        versions = [lookups.with_schema(table, one) for one in lookups.versions_of(table, subject, deleted=deleted)]
+        content = await self._checks.with_references(table, content, versions)
+        return self._existing(content, lookups.versions_of(table, subject, deleted=deleted))
 
     def _registered(self, content: Content) -> Found | None:
         """The version that makes this registration a repetition."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from logmq.schemas.avro.compatibility import library_schema, problems
-from logmq.schemas.avro.text import text_of
+from logmq.schemas.avro.text import text_of, written_out
 from logmq.schemas.avro.types import read_types
 from logmq.schemas.values import Forms, Problem, Source
 
@@ -25,6 +25,10 @@ class ParsedAvro:
     def forms(self) -> Forms:
         """Its canonical and normalized texts."""
         return Forms(text_of(self._types, normalize=False), text_of(self._types, normalize=True))
+
+    def written_out(self) -> str:
+        """Its normalized text with the types of its references in it."""
+        return written_out(self._types)
 
     def problems_reading(self, writer: ParsedAvro) -> Iterator[Problem]:
         """Why this schema cannot read all that was written with the other."""

@@ -20,13 +20,18 @@ _OF_FIELDS = frozenset({"default", "doc", "name", "order", "type", "aliases"})
 
 def text_of(types: Types, *, normalize: bool) -> str:
     """The text of a valid schema. To normalize it is to sort its properties and aliases."""
-    return write_json(_Writer(types, normalize).type(types.root, ""))
+    return write_json(_Writer(types, normalize, set(types.referenced)).type(types.root, ""))
+
+
+def written_out(types: Types) -> str:
+    """The normalized text with the types of its references in it."""
+    return write_json(_Writer(types, True, set()).type(types.root, ""))
 
 
 class _Writer:
-    def __init__(self, types: Types, normalize: bool) -> None:
+    def __init__(self, types: Types, normalize: bool, written: set[str]) -> None:
         self._definitions = types.definitions
-        self._written = set(types.referenced)
+        self._written = written
         self._normalize = normalize
 
     def type(self, schema: Any, space: str) -> Any:

@@ -249,3 +249,18 @@ async def test_a_slow_check_holds_up_nobody_and_sees_what_changed_meanwhile(
     await api(change, body)
     finish.set()
     assert await slow == code
+
+
+async def test_an_avro_schema_is_found_with_its_references_written_out(api: Api) -> None:
+    """Java's serializer sends it in that form, as its classes know no references."""
+
+    def written_out(part: str) -> dict[str, str]:
+        fields = [{"name": "part", "type": json.loads(part)}]
+        return {"schema": json.dumps({"type": "record", "name": "B", "fields": fields})}
+
+    await api.register("A", record("A", "a"))
+    registered = await api("POST /subjects/B/versions", holding("B", "A"))
+    for call in ("POST /subjects/B", "POST /subjects/B/versions"):
+        assert await api(call, written_out(record("A", "a"))) == registered
+    assert await api.error("POST /subjects/B", written_out(record("A", "b"))) == 40403
+    assert (await api("POST /subjects/B/versions", written_out(record("A", "b"))))["version"] == 2

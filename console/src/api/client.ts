@@ -1,6 +1,7 @@
 /** Requests to the broker that served this page, and what can go wrong with them. */
 
 import { signal } from "@preact/signals";
+import { compareClocks } from "./clock";
 import type { Schemas } from "./types";
 
 const TIMEOUT_MS = 30_000;
@@ -77,6 +78,7 @@ export async function open(path: string, request: Request): Promise<Response> {
     init.body = JSON.stringify(request.body);
     init.headers = { ...init.headers, "Content-Type": "application/json" };
   }
+  const sent_ms = Date.now();
   let response: Response;
   try {
     response = await fetch(path, init);
@@ -84,6 +86,7 @@ export async function open(path: string, request: Request): Promise<Response> {
     if (error instanceof DOMException && error.name === "AbortError") throw error;
     throw new Unreachable();
   }
+  compareClocks(response, sent_ms);
   if (response.status === UNAUTHORIZED && path !== LOGIN) loginNeeded.value = true;
   if (!response.ok) throw refusalOf({ status: response.status, ...(await response.json().catch(() => ({}))) });
   return response;

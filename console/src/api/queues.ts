@@ -1,7 +1,7 @@
 /** The calls of the HTTP API for queues, their jobs and the settings of groups. */
 
 import { withoutRepetition } from "../logic/decoded";
-import { call, query, segment } from "./client";
+import { call, query, Refusal, segment } from "./client";
 import type { Job, JobPage, JobState, Queue, QueueHistory, Schemas } from "./types";
 
 /** Queues that one answer may hold, which is as many as a broker can have. */
@@ -47,9 +47,25 @@ export const getJob = async (queue: QueueName, id: string, signal: AbortSignal) 
 
 export type JobAction = "retry" | "cancel";
 
-/** Returns the number of jobs that were changed. */
-export const changeJobs = async (queue: QueueName, action: JobAction, body: { ids: string[] } | { states: JobState[] }) =>
-  (await call<Schemas["JobCount"]>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body })).count;
+/** `crypto.randomUUID` is missing on pages that are served without TLS. */
+export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+
+/** Returns the number of jobs that were changed. A call that is repeated with the same `key` acts only once. */
+export const changeJobs = async (queue: QueueName, action: JobAction, body: { ids: string[] } | { states: JobState[] }, key: string) =>
+  (await call<Schemas["JobCount"]>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body, headers: { "Idempotency-Key": key } })).count;
+
+/** Like `changeJobs`, but skips the jobs whose state no longer allows it. The broker changes all or none, so a refused list is halved. */
+export async function changeRemainingJobs(queue: QueueName, action: JobAction, ids: string[], key: string): Promise<number> {
+  try {
+    return await changeJobs(queue, action, { ids }, key);
+  } catch (error) {
+    if (!(error instanceof Refusal && ["JOB_FINISHED", "WRONG_JOB_STATE"].includes(error.code))) throw error;
+    if (ids.length === 1) return 0;
+    const half = Math.ceil(ids.length / 2);
+    const first = await changeRemainingJobs(queue, action, ids.slice(0, half), key);
+    return first + (await changeRemainingJobs(queue, action, ids.slice(half), key));
+  }
+}
 
 export const getGroupSettings = async (group: string, signal: AbortSignal) =>
   (await call<Schemas["GroupSettingsAnswer"]>(`/groups/${segment(group)}/settings`, { signal })).settings;

@@ -36,7 +36,8 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   const add = (kind: Concern["kind"], title: string, detail: string, size: number, tab = "ready") =>
     concerns.push({ kind, title, detail, size, place: `${queue.topic} for ${queue.group}`, path: ["queues", queue.group, queue.topic, tab] });
   for (const problem of queue.problems) add("problem", "Queue problem", problem, 0);
-  if (queue.dead > 0) add("dead", plural(queue.dead, "dead job"), "they do not run again until you retry them", queue.dead, "dead");
+  const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
+  if (queue.dead > 0) add("dead", plural(queue.dead, "dead job"), advice, queue.dead, "dead");
 
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
   const waiting = `${plural(queue.ready, "job")} waiting${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;

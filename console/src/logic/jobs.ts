@@ -1,6 +1,6 @@
 /** What the console reads from a job and a queue's settings. */
 
-import type { Job } from "../api/types";
+import type { Job, StreamRecord } from "../api/types";
 import { jsonOf } from "./json";
 
 const headerOf = ({ record }: Job, name: string) => record?.headers.find((header) => header.name === name)?.value ?? null;
@@ -15,6 +15,14 @@ export function priorityOf(job: Job): number {
 export function taskOf(job: Job): string | null {
   const task = (jsonOf(headerOf(job, "celery")) as { headers?: { task?: unknown } } | null | undefined)?.headers?.task;
   return typeof task === "string" ? task : null;
+}
+
+const EMPTY_WORKFLOW = ', {"callbacks": null, "errbacks": null, "chain": null, "chord": null}]';
+
+/** A Celery message without the part after its arguments, if that is empty. It is cut as text, because parsing would round large numbers. */
+export function withoutEmptyWorkflow(record: StreamRecord): StreamRecord {
+  const { value } = record;
+  return typeof value === "string" && value.endsWith(EMPTY_WORKFLOW) ? { ...record, value: `${value.slice(0, -EMPTY_WORKFLOW.length)}]` } : record;
 }
 
 /** An error's first line is its summary. A traceback may follow. */

@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
 import { Refusal } from "../api/client";
+import { brokerNow } from "../api/clock";
 import { getQueues } from "../api/queues";
 import { getSchedules } from "../api/schedules";
 import { concernsOf, type Concern } from "../logic/attention";
@@ -35,7 +36,7 @@ export function Attention() {
   const sources = [queues, groups, schedules];
   const refused = sources.find(({ error }) => error.value instanceof Refusal);
   const isComplete = sources.every(({ data, error }) => data.value !== null && error.value === null);
-  const concerns = concernsOf(queues.data.value ?? [], groups.data.value ?? [], schedules.data.value ?? [], Date.now());
+  const concerns = concernsOf(queues.data.value ?? [], groups.data.value ?? [], schedules.data.value ?? [], brokerNow());
   return (
     <>
       {refused && <Problem error={refused.error.value} onRetry={refused.reload} />}
@@ -72,7 +73,11 @@ function Concerns({ concerns }: { concerns: Concern[] }) {
               <span class={`concern-icon badge-${LOOKS[kind][1]}`}>
                 <Icon name={LOOKS[kind][0]} />
               </span>
-              <b>{title}</b> <span class="concern-place">{place}</span> <span class="sentence quiet">{detail}</span>
+              <b>{title}</b>{" "}
+              <span class="concern-place" title={place}>
+                {place}
+              </span>{" "}
+              <span class="sentence quiet">{detail}</span>
               <Icon name="right" />
             </a>
           </li>

@@ -1,5 +1,6 @@
 /** What needs attention, and what the broker does right now and did in the last minutes. */
 
+import { brokerNow } from "../api/clock";
 import type { Broker, Histogram, Statistics } from "../api/types";
 import { consumeCommands, produceCommands } from "../commands";
 import { broker, hidden, history } from "../link";
@@ -61,7 +62,7 @@ function BrokerFacts({ facts }: { facts: Broker }) {
     <>
       <Badge tone={facts.ready ? "good" : "warn"}>{facts.ready ? "Ready" : facts.status}</Badge>
       <span>version {facts.version}</span>
-      <span>up {duration(Date.now() - facts.started_ms)}</span>
+      <span>up {duration(brokerNow() - facts.started_ms)}</span>
       {facts.cluster ? <a href={link("cluster")}>leads {plural(facts.cluster.lanes_led, "lane")}</a> : <SyncFact sync={facts.sync} />}
       {facts.backup && <BackupFact backup={facts.backup} />}
     </>

@@ -13,7 +13,7 @@ interface ButtonProps {
   type?: "button" | "submit";
   disabled?: boolean | undefined;
   pressed?: boolean;
-  onClick?: () => void;
+  onClick?: (event: MouseEvent) => void;
 }
 
 export function Button({ children, icon, label, look = "plain", type = "button", pressed, ...rest }: ButtonProps) {
@@ -95,10 +95,11 @@ interface SearchProps {
   hint?: string;
   value: string;
   onInput: (value: string) => void;
+  onEnter?: () => void;
 }
 
 /** A search box; the key `/` goes to it from anywhere. */
-export function SearchBox({ label, hint = label, value, onInput }: SearchProps) {
+export function SearchBox({ label, hint = label, value, onInput, onEnter }: SearchProps) {
   return (
     <div class="search">
       <Icon name="search" />
@@ -115,6 +116,10 @@ export function SearchBox({ label, hint = label, value, onInput }: SearchProps) 
           if (event.key === "Escape" && value !== "") {
             event.preventDefault();
             onInput("");
+          }
+          if (event.key === "Enter" && onEnter) {
+            event.preventDefault();
+            onEnter();
           }
           if (event.key === "ArrowDown") {
             event.preventDefault();

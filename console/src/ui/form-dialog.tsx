@@ -5,7 +5,7 @@ import { Button } from "./controls";
 import { Dialog } from "./dialog";
 import { say } from "./toast";
 
-interface Props {
+interface Props<T> {
   title: string;
   /** What the button says. */
   action: string;
@@ -15,9 +15,9 @@ interface Props {
   /** Whether something is still missing. */
   disabled?: boolean;
   /** Its error stays in the dialog, in words. */
-  submit: () => Promise<unknown>;
+  submit: () => Promise<T>;
   /** Said when it is done. */
-  done: string;
+  done: string | ((result: T) => string);
   onDone: () => void;
   onClose: () => void;
   /** Another thing that can be done instead. */
@@ -26,7 +26,7 @@ interface Props {
 }
 
 /** Asks for something, does it, and says so. */
-export function FormDialog(props: Props) {
+export function FormDialog<T>(props: Props<T>) {
   const { title, action, submit, done, onDone, onClose } = props;
   const error = useSignal<string | null>(null);
   const busy = useSignal(false);
@@ -34,8 +34,8 @@ export function FormDialog(props: Props) {
     busy.value = true;
     error.value = null;
     try {
-      await submit();
-      say(done);
+      const result = await submit();
+      say(typeof done === "string" ? done : done(result));
       onClose();
       onDone();
     } catch (failure) {

@@ -1,3 +1,4 @@
+import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Broker } from "./support/broker";
 import { type Console, openConsole, PHONE } from "./support/console";
@@ -99,4 +100,69 @@ test("a queue is paused, resumed and given a rate limit, and shows priorities an
   await page.getByText("This queue is paused.").waitFor({ state: "detached" });
   await page.getByRole("link", { name: "Schedules" }).click();
   await view.rows("Schedules").getByText("every 365 d").waitFor();
+});
+
+test("a double click retries one job, and found jobs that have finished since are skipped", async () => {
+  const queue = await queueOn("letters");
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/queues/mailers/letters/dead");
+  await click(view, "Retry job 0-0");
+  await expect.poll(() => view.rows("Jobs").count()).toBe(6);
+  await page.mouse.down({ clickCount: 2 });
+  await page.mouse.up({ clickCount: 2 });
+
+  await page.getByRole("searchbox").fill("mailbox");
+  await click(view, "Retry 4 jobs…");
+  await page.getByRole("dialog").getByText("“mailbox”").waitFor();
+  await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-3"] });
+  await click(view, "Retry 4 jobs");
+  await page.getByText("Made 3 jobs ready; 1 job was no longer dead").waitFor();
+  expect(await broker.call("GET", queue)).toMatchObject({ dead: 2 });
+});
+
+test("cancelling all jobs again after a lost response spares the jobs that came later", async () => {
+  const queue = "/groups/printers/queues/labels";
+  await broker.call("POST", "/topics/labels/records", { records: [{ value: "a" }, { value: "b" }] });
+  await broker.call("PUT", queue);
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await page.route("**/jobs/cancel", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await view.goto("#/queues/printers/labels");
+  await click(view, "Cancel all…");
+  await click(view, "Cancel 2 jobs");
+  await page.getByRole("dialog").getByRole("alert").waitFor();
+  await broker.call("POST", "/topics/labels/records", { records: [{ value: "later" }] });
+  await page.getByRole("dialog").getByRole("button", { name: /^Cancel/ }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 1 });
+});
+
+test("a search starts again when its queue is recreated, and Enter opens a job whose value can be downloaded", async () => {
+  const create = async (value: string) => {
+    await broker.call("POST", "/topics/parcels/records", { records: [{ value }] });
+    await broker.call("PUT", "/groups/packers/queues/parcels");
+  };
+  await create("old parcel");
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/queues/packers/parcels/ready?search=parcel");
+  await view.rows("Jobs").getByText("old parcel").waitFor();
+  await broker.call("DELETE", "/topics/parcels");
+  await create("new parcel");
+  await view.rows("Jobs").getByText("new parcel").waitFor();
+
+  await page.getByRole("searchbox").fill("0-0");
+  await page.keyboard.press("Enter");
+  const [download] = await Promise.all([page.waitForEvent("download"), click(view, "Download value")]);
+  expect(readFileSync(await download.path(), "utf8")).toBe("new parcel");
+});
+
+test("waits are measured by the broker's clock", async () => {
+  await broker.call("POST", "/topics/faxes/records", { records: [{ value: "a" }] });
+  await broker.call("PUT", "/groups/senders/queues/faxes");
+  const view = await openConsole({ url: broker.url, anew: true });
+  await view.page.clock.setSystemTime(Date.now() + 5.5 * 86_400_000);
+  await view.goto("#/queues/senders/faxes");
+  expect(await view.page.getByText("longest wait").textContent()).not.toContain("5 d");
 });

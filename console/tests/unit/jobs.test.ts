@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import type { Schedule } from "../../src/api/schedules";
-import type { GroupRow, Job, QueueRow } from "../../src/api/types";
+import type { GroupRow, Job, QueueRow, StreamRecord } from "../../src/api/types";
 import { concernsOf } from "../../src/logic/attention";
 import { ticks } from "../../src/logic/chart";
 import { barsOf } from "../../src/logic/job-history";
-import { partsOfError, priorityOf, rateText, taskOf } from "../../src/logic/jobs";
+import { partsOfError, priorityOf, rateText, taskOf, withoutEmptyWorkflow } from "../../src/logic/jobs";
 
 const NOW = 1_800_000_000_000;
 
@@ -27,7 +27,7 @@ test("what needs attention is listed with the most urgent first", () => {
     "Queue problem | failing for g | its dead letters cannot be written",
     "Schedule held up | nightly on reports | its owner may not write",
     "75 dead jobs | failing for g | they do not run again until you retry them",
-    "1 dead job | alone for g | they do not run again until you retry them",
+    "1 dead job | alone for g | it does not run again until you retry it",
     "No worker | alone for g | 3 jobs waiting for up to 6 s",
     "Paused | stopped for g | 3 jobs waiting for up to 1 min 30 s",
     "Backlog | slow for g | 3 jobs waiting for up to 1 min 30 s",
@@ -64,4 +64,11 @@ test("the bars of a history add up whole intervals, end now, and leave out what 
   expect([bars.times.length, bars.times.at(-1)]).toEqual([60, NOW]);
   expect(bars.done).toEqual([...new Array<number>(59).fill(6), 3]);
   expect(ticks(7, "whole")).toEqual([0, 5, 10]);
+});
+
+test("a Celery message is listed without its workflow only if that is empty", () => {
+  const message = (chain: string) => `[[9007199254740993], {}, {"callbacks": null, "errbacks": null, "chain": ${chain}, "chord": null}]`;
+  const listed = (value: string) => withoutEmptyWorkflow({ value } as StreamRecord).value;
+  expect(listed(message("null"))).toBe("[[9007199254740993], {}]");
+  expect(listed(message("[{}]"))).toBe(message("[{}]"));
 });

@@ -1,6 +1,7 @@
 /** Retrying and cancelling jobs: what each state allows, and the question that comes first. */
 
-import { changeJobs, type JobAction, type QueueName } from "../../api/queues";
+import { useRef, useState } from "preact/hooks";
+import { changeJobs, changeRemainingJobs, newIdempotencyKey, type JobAction, type QueueName } from "../../api/queues";
 import type { Job, JobState } from "../../api/types";
 import { plural } from "../../logic/format";
 import { FormDialog } from "../../ui/form-dialog";
@@ -24,6 +25,8 @@ export interface Question {
   state: JobState;
   /** Null for all jobs in the state. */
   ids: string[] | null;
+  /** The text by which these jobs were found, or "". */
+  search: string;
 }
 
 interface ConfirmProps extends Question {
@@ -32,25 +35,42 @@ interface ConfirmProps extends Question {
   onClose: () => void;
 }
 
-export function Confirm({ action, state, ids, queue, onDone, onClose }: ConfirmProps) {
+export function Confirm({ action, state, ids, search, queue, onDone, onClose }: ConfirmProps) {
   const isOne = ids?.length === 1;
   const what = ids === null ? `all ${state} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
   const verb = verbOf(action, state);
+  // After a lost response, the button repeats the same request, and keeps its label.
+  const [key] = useState(newIdempotencyKey);
+  const submittedCount = useRef<number | null>(null);
+  const submit = () => {
+    submittedCount.current ??= queue[state];
+    if (ids === null) return changeJobs(queue, action, { states: [state] }, key);
+    return isOne ? changeJobs(queue, action, { ids }, key) : changeRemainingJobs(queue, action, ids, key);
+  };
+  const outcome = (changed: number) => {
+    const jobs = isOne && changed === 1 ? what : plural(changed, "job");
+    const skipped = (ids?.length ?? changed) - changed;
+    const done = action === "cancel" ? `Cancelled ${jobs}` : `Made ${jobs} ready`;
+    return skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}` : done;
+  };
   return (
     <FormDialog
       title={`${verb} ${what}?`}
-      action={`${verb} ${ids ? what : plural(queue[state], "job")}`}
+      action={`${verb} ${ids ? what : plural(submittedCount.current ?? queue[state], "job")}`}
       dismiss="Close"
       danger={action === "cancel"}
-      submit={() => changeJobs(queue, action, ids ? { ids } : { states: [state] })}
-      done={action === "cancel" ? `Cancelled ${what}` : `Made ${what} ready`}
+      submit={submit}
+      done={outcome}
       onDone={onDone}
       onClose={onClose}
     >
+      {search !== "" && <p class="sentence">Found by searching for “{search}”.</p>}
       {action === "cancel" ? (
         <p>The workers of this group will never get {isOne ? "it" : "them"}. No messages are deleted, and other groups are not affected.</p>
       ) : (
-        <p>They become ready now{state === "dead" && ", and start again with their first attempt"}. Other groups are not affected.</p>
+        <p>
+          {isOne ? "It becomes" : "They become"} ready now{state === "dead" && ", starting again with the first attempt"}. Other groups are not affected.
+        </p>
       )}
     </FormDialog>
   );

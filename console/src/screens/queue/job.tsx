@@ -1,6 +1,7 @@
 /** One job in a dialog: its present state, its last error with the traceback, and its message. */
 
 import type { ComponentChildren } from "preact";
+import { brokerNow } from "../../api/clock";
 import { getJob, type QueueName } from "../../api/queues";
 import type { Job } from "../../api/types";
 import { ago, count, timestamp } from "../../logic/format";
@@ -39,7 +40,7 @@ export function JobDialog({ queue, id, listed, buttons, onClose }: JobProps) {
 }
 
 function JobDetails({ job }: { job: Job }) {
-  const when = (time_ms: number | null) => time_ms && `${timestamp(time_ms)} (${ago(time_ms, Date.now())})`;
+  const when = (time_ms: number | null) => time_ms && `${timestamp(time_ms)} (${ago(time_ms, brokerNow())})`;
   const facts: [string, ComponentChildren][] = [
     ["State", <Badge tone={TONES[job.state]}>{job.state}</Badge>],
     ["Task", taskOf(job)],
@@ -54,7 +55,7 @@ function JobDetails({ job }: { job: Job }) {
       <Facts facts={facts.filter(([, value]) => value)} />
       {job.state === "finished" && <Notice>This job was done or cancelled. The queue keeps no details of finished jobs.</Notice>}
       {job.error !== null && <LastError error={job.error} />}
-      {job.record ? <Contents record={job.record} /> : job.state !== "finished" && <Notice>Its message is no longer stored.</Notice>}
+      {job.record ? <Contents record={job.record} fileName={`job-${job.id}`} /> : job.state !== "finished" && <Notice>Its message is no longer stored.</Notice>}
     </div>
   );
 }

@@ -4,15 +4,16 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { words } from "../../api/client";
-import { changeJobs, type JobAction } from "../../api/queues";
+import { brokerNow } from "../../api/clock";
+import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
 import type { Job, JobState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isJobId, partsOfError, priorityOf, taskOf } from "../../logic/jobs";
+import { isJobId, partsOfError, priorityOf, taskOf, withoutEmptyWorkflow } from "../../logic/jobs";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
 import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
-import { Badge, Empty, Problem, Waiting } from "../../ui/page";
+import { Badge, Empty, Notice, Problem, Waiting } from "../../ui/page";
 import { say } from "../../ui/toast";
 import { Value } from "../topic/message-list";
 import { Marked } from "../topic/payload-view";
@@ -21,6 +22,8 @@ import { ACTIONS, Confirm, verbOf, type Question } from "./job-actions";
 import { useJobPage, useJobSearch } from "./job-lists";
 
 const PRIORITIES_SHOWN = 3;
+/** The broker keeps this many ready jobs in memory, and may not list those behind them. */
+const READY_LISTED = 100_000;
 const MEANINGS: Record<JobState, string> = {
   ready: "Ready jobs wait for a worker, or for an earlier job with the same key.",
   delayed: "Delayed jobs wait for their due time or their next attempt.",
@@ -50,17 +53,28 @@ export function Jobs({ query, ...props }: JobsProps) {
   }, [query]);
   useEffect(() => remember({ search, job: open.value ?? "" }), [search, open.value]);
 
-  const list = { ...props, search, open: open.value, onOpen: (id: string | null) => (open.value = id) };
+  const typed = text.value.trim();
+  const list = { ...props, search, isTyping: typed !== search, open: open.value, onOpen: (id: string | null) => (open.value = id) };
+  const List = search === "" ? AllJobs : FoundJobs;
   return (
     <div class="jobs">
-      <SearchBox label="Search jobs" hint="Search by id, content or error" value={text.value} onInput={(value) => (text.value = value)} />
-      {search === "" ? <AllJobs {...list} /> : <FoundJobs {...list} />}
+      <SearchBox
+        label="Search jobs"
+        hint="Search by id, content or error"
+        value={text.value}
+        onInput={(value) => (text.value = value)}
+        onEnter={() => isJobId(typed) && (open.value = typed)}
+      />
+      {/* In a queue that was created again, the same ids name other jobs. */}
+      <List key={props.queue.version} {...list} />
     </div>
   );
 }
 
 interface ListProps extends Omit<JobsProps, "query"> {
   search: string;
+  /** Whether the list still belongs to an earlier text than the one in the search box. */
+  isTyping: boolean;
   open: string | null;
   onOpen: (id: string | null) => void;
 }
@@ -106,11 +120,12 @@ function Priorities({ queue: { priorities } }: { queue: Queue }) {
 }
 
 function FoundJobs(props: ListProps) {
-  const { queue, state, search, onOpen, onChange } = props;
+  const { queue, state, search, isTyping, onOpen, onChange } = props;
   const { jobs, after, isRunning, error, restart, resume, stop, drop } = useJobSearch(queue, state, search);
+  const isPartial = state === "ready" && queue.ready > READY_LISTED;
   const status = (
     <>
-      {isJobId(search) && <Button onClick={() => onOpen(search)}>Open job {search}</Button>}
+      {isJobId(search) && !isTyping && <Button onClick={() => onOpen(search)}>Open job {search}</Button>}
       <span role="status" class="quiet">
         {count(jobs.length)} found{isRunning ? ", searching…" : after !== null && " so far"}
       </span>
@@ -122,7 +137,10 @@ function FoundJobs(props: ListProps) {
   return (
     <JobList {...props} jobs={jobs} status={status} onChanged={(ids) => (drop(new Set(ids)), onChange())}>
       {error !== null && <Problem error={error} onRetry={resume} />}
-      {jobs.length === 0 && after === null && (
+      {after === null && isPartial && (
+        <Notice tone="warn">The search may have covered only the first {count(READY_LISTED)} ready jobs. You can open a later one by its id.</Notice>
+      )}
+      {jobs.length === 0 && after === null && !isPartial && (
         <Empty icon="search" title={`No ${state} job contains this text.`}>
           <p>The search looks at ids, keys, values, headers and errors.</p>
         </Empty>
@@ -141,24 +159,25 @@ interface JobListProps extends ListProps {
   children: ComponentChildren;
 }
 
-function JobList({ queue, state, search, jobs, status, mayChange, open, onOpen, onChanged, children }: JobListProps) {
+function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open, onOpen, onChanged, children }: JobListProps) {
   const asking = useSignal<Question | null>(null);
   const failure = useSignal<unknown>(null);
 
-  const act = async (action: JobAction, state: JobState, ids: string[] | null) => {
+  const act = async (action: JobAction, state: JobState, ids: string[] | null, search = "") => {
     onOpen(null);
     failure.value = null;
-    if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids });
+    if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids, search });
     try {
-      say((await changeJobs(queue, action, { ids })) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${state}`);
+      say((await changeJobs(queue, action, { ids }, newIdempotencyKey())) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${state}`);
       onChanged(ids);
     } catch (refusal) {
       failure.value = words(refusal);
     }
   };
+  // The second click of a double click would hit the next job, which has moved up by then.
   const buttons = (job: Job, look: "plain" | "quiet") =>
     (mayChange ? ACTIONS[job.state] : []).map((action) => (
-      <Button key={action} look={look} onClick={() => void act(action, job.state as JobState, [job.id])}>
+      <Button key={action} look={look} onClick={(event) => event.detail < 2 && void act(action, job.state as JobState, [job.id])}>
         {verbOf(action, job.state)}
         <span class={look === "quiet" ? "unseen" : undefined}> job {job.id}</span>
       </Button>
@@ -172,7 +191,7 @@ function JobList({ queue, state, search, jobs, status, mayChange, open, onOpen, 
         {mayChange &&
           jobs.length > 0 &&
           ACTIONS[state].map((action) => (
-            <Button key={action} onClick={() => void act(action, state, search ? jobs.map((job) => job.id) : null)}>
+            <Button key={action} disabled={isTyping} onClick={() => void act(action, state, search ? jobs.map((job) => job.id) : null, search)}>
               {verbOf(action, state)} {search ? plural(jobs.length, "job") : "all"}…
             </Button>
           ))}
@@ -211,7 +230,7 @@ function columnsOf(state: JobState, search: string, buttons: (job: Job) => Compo
     <>
       {priorityOf(job) !== 0 && <Badge tone={priorityOf(job) > 0 ? "accent" : "plain"}>priority {priorityOf(job)}</Badge>}
       {taskOf(job) && <b>{taskOf(job)} </b>}
-      {job.record ? <Value record={job.record} search={search} /> : <span class="none">no longer stored</span>}
+      {job.record ? <Value record={taskOf(job) ? withoutEmptyWorkflow(job.record) : job.record} search={search} /> : <span class="none">no longer stored</span>}
     </>
   );
   return [
@@ -219,7 +238,7 @@ function columnsOf(state: JobState, search: string, buttons: (job: Job) => Compo
     { title: "Value", name: "value", cell: value },
     state === "running" ? worker : error,
     { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
-    { title: TIMES[state], name: "time", end: true, cell: ({ time_ms }) => time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, Date.now())}</time> },
+    { title: TIMES[state], name: "time", end: true, cell: ({ time_ms }) => time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time> },
     ...(state === "running" ? [] : [{ title: "Actions", name: "actions", end: true, untitled: true, cell: buttons }]),
   ];
 }

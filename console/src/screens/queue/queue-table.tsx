@@ -1,6 +1,7 @@
 /** Queues with the numbers of their jobs. */
 
 import { useSignal } from "@preact/signals";
+import { brokerNow } from "../../api/clock";
 import type { QueueName } from "../../api/queues";
 import type { JobState, QueueRow } from "../../api/types";
 import { compact, count, duration } from "../../logic/format";
@@ -53,7 +54,7 @@ const COLUMNS: Column<QueueRow>[] = [
     name: "wait",
     end: true,
     sortable: true,
-    cell: (row) => (row.oldest_ready_ms === null ? <span class="none">–</span> : duration(Date.now() - row.oldest_ready_ms)),
+    cell: (row) => (row.oldest_ready_ms === null ? <span class="none">–</span> : duration(brokerNow() - row.oldest_ready_ms)),
   },
   { title: "Workers", name: "workers", end: true, sortable: true, cell: (row) => <Figure value={row.worker_count} show={count} /> },
 ];

@@ -2,6 +2,7 @@
 
 import { getGroup } from "../../api/broker";
 import { isMissing, Refusal } from "../../api/client";
+import { brokerNow } from "../../api/clock";
 import { getQueue, type QueueName } from "../../api/queues";
 import type { Queue, QueueWorker } from "../../api/types";
 import { count, duration, plural } from "../../logic/format";
@@ -81,7 +82,7 @@ function QueueFacts({ queue }: { queue: Queue }) {
       {queue.paused && <Badge tone="warn">paused</Badge>}
       <a href={link("groups", queue.group)}>group {queue.group}</a>
       {queue.rate_limit !== null && <span>limited to {rateText(queue.rate_limit)}</span>}
-      {queue.oldest_ready_ms !== null && <span>longest wait {duration(Date.now() - queue.oldest_ready_ms)}</span>}
+      {queue.oldest_ready_ms !== null && <span>longest wait {duration(brokerNow() - queue.oldest_ready_ms)}</span>}
       <a href={link("topics", queue.topic)}>topic</a>
       {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>dead letters</a>}
     </>
@@ -103,7 +104,7 @@ function Workers({ workers }: { workers: QueueWorker[] }) {
           <li key={worker.name} class="panel member">
             <h2>{worker.name}</h2>
             <p class="quiet">
-              {worker.since_ms === null ? "waiting for a job" : `${plural(worker.running, "job")} for ${duration(Date.now() - worker.since_ms)}`}
+              {worker.since_ms === null ? "waiting for a job" : `${plural(worker.running, "job")} for ${duration(brokerNow() - worker.since_ms)}`}
             </p>
           </li>
         ))}

@@ -14,6 +14,7 @@ import { Button, Segmented } from "../../ui/controls";
 import { CopyButton } from "../../ui/copy";
 import { Icon } from "../../ui/icon";
 import { Facts } from "../../ui/page";
+import { save } from "../../ui/save";
 import { say } from "../../ui/toast";
 import { PayloadView, type Look } from "./payload-view";
 import type { Draft } from "./produce";
@@ -69,12 +70,15 @@ export function Message({ topic, record, search, onDraft, onOpen }: MessageProps
   );
 }
 
-/** Only the key, the value and the headers. */
-export function Contents({ record }: { record: StreamRecord }) {
+/** Only the key, the value and the headers. The download comes from the page, since a dead job outlives its message in the topic. */
+export function Contents({ record, fileName }: { record: StreamRecord; fileName: string }) {
+  const download = (isJson: boolean) => save(`${fileName}${isJson ? ".json" : ""}`, [payloadBytes(record.value).slice()], "application/octet-stream");
   return (
     <>
       {record.key !== null && <Part record={record} name="key" search="" />}
-      <Part record={record} name="value" search="" />
+      <Part record={record} name="value" search="">
+        {(isJson) => record.value !== null && <Button icon="download" look="quiet" label="Download value" onClick={() => download(isJson)} />}
+      </Part>
       {record.headers.length > 0 && <Headers headers={record.headers} search="" />}
     </>
   );

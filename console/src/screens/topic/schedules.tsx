@@ -59,6 +59,7 @@ export function Schedules({ topic }: { topic: string }) {
         </Notice>
       )}
       <Grid name="schedules" label="Schedules" columns={COLUMNS} rows={rows} keyOf={(row) => row.name} />
+      <p class="field-note">Ticks are shown in your time zone, {Intl.DateTimeFormat().resolvedOptions().timeZone}.</p>
     </>
   );
 }

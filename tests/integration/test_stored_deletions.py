@@ -15,7 +15,8 @@ from tests.integration.kafka.driver import until
 from tests.ports import free_ports
 
 ARCHIVES = Path(__file__).with_name("stored_directories")
-QUICK = ("--checkpoint-interval-ms=1s", "--retention-check-interval-ms=100ms")
+QUICK = ("--checkpoint-interval-ms=1s", "--retention-check-interval-ms=100ms", "--delete-retention-ms=36500d")
+"""Erase soon, but keep the tombstone, however old the archives are."""
 TABLE = {"first": "kept", "key-0": None, "key-1": "committed-7", "key-2": "last", "large": "y" * 1100}
 KEPT = [(number, f"kept-{number}") for number in range(4, 10)]
 

@@ -132,12 +132,20 @@ groups:
           description: Its lag has stayed high and kept growing for 30 minutes. Add consumers, or find out what slows them down.
 
       - alert: LogMQJobsWait
-        expr: logmq_queue_oldest_ready_age_seconds > 1800
+        expr: logmq_queue_oldest_ready_age_seconds > 1800 unless logmq_queue_paused == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has been ready for {{ $value | humanizeDuration }}"
           description: Its workers have stopped or cannot keep up. Start more, or delete the group if it is no longer used.
+
+      - alert: LogMQQueuePaused
+        expr: logmq_queue_paused == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue of {{ $labels.consumergroup }} for {{ $labels.topic }} has been paused for an hour"
+          description: Its jobs wait until someone resumes it, in the console or with `logmq group resume`.
 
       - alert: LogMQDeadLetters
         expr: increase(logmq_queue_dead_letters_total[15m]) > 0
@@ -168,6 +176,14 @@ groups:
         annotations:
           summary: "The queue of {{ $labels.consumergroup }} for {{ $labels.topic }} reports a problem"
           description: For example, its dead letters cannot be stored. The queue's page in the console has the details.
+
+      - alert: LogMQScheduleProblem
+        expr: logmq_schedule_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule of {{ $labels.topic }} sends no messages"
+          description: For example, its owner may no longer write to the topic. `logmq schedule list` has the details.
 
       - alert: LogMQTransactionHoldsReadersBack
         expr: time() - logmq_open_transaction_start_time_seconds > 300

@@ -18,6 +18,7 @@ from tests.certificates import Authority
 from tests.exposition import Exposition
 from tests.integration.broker import BrokerProcess
 
+from logmq import Client
 from logmq.config import load_config
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -44,6 +45,9 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Exposition]:
         broker.ask(b"CREATE b format=batch", b"COMMIT g b 0")
         receipt = broker.ask(b"TAKE workers t")[0].split()[1]
         broker.ask(b"DONE workers t %b" % receipt)
+        broker.ask(b"SEND jobs priority=5 -- first", b"SEND jobs priority=5 -- second", b"TAKE workers jobs")
+        with Client(f"127.0.0.1:{broker.port}") as log:
+            log.topic("b").schedule("hourly", b"tick", every=3600)
         producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "transactional.id": "open"})
         producer.init_transactions(60)
         producer.begin_transaction()
@@ -108,7 +112,7 @@ def test_each_family_of_ours_can_be_seen(served: Exposition) -> None:
         "logmq_audit_summarised_total", "logmq_logins_total", "logmq_logins_refused_total",
         "logmq_login_failures_total",
         "logmq_cluster_term", "logmq_cluster_takeover_seconds", "logmq_cluster_checkpoint_bytes",
-        "logmq_cluster_cache_bytes", "logmq_log_last_stable_offset", "logmq_topic_info",
+        "logmq_cluster_cache_bytes", "logmq_log_last_stable_offset", "logmq_topic_info", "logmq_schedules",
     }  # fmt: skip
 
 

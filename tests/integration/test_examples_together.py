@@ -50,14 +50,14 @@ def run_page(page: str, address: str, capture: pytest.CaptureFixture[str], monke
 
 @pytest.mark.parametrize("pages", [PAGES, pytest.param(PAGES[::-1], marks=pytest.mark.long)], ids=["forward", "back"])
 def test_the_pages_work_in_any_order(
-    pages: list[str], tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    pages: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Between them, the two orders have each page before and after every other. All print what they show."""
     monkeypatch.chdir(tmp_path)
     with Broker() as broker:
         monkeypatch.setenv("LOGMQ_SERVER", broker.address)
         for page in pages:
-            run_page(page, broker.address, capfd, monkeypatch)
-        listed = run_line("logmq topic list", capfd, monkeypatch)
+            run_page(page, broker.address, capsys, monkeypatch)
+        listed = run_line("logmq topic list", capsys, monkeypatch)
     uncounted = [line.split()[0] for line in listed.splitlines() if line.split()[3] == "-"]
     assert uncounted == [], "no example has created a plain topic"

@@ -23,17 +23,17 @@ def messages(broker: ScriptedBroker) -> None:
     broker.ends[b"t"] = 20
 
 
-def test_raw_messages_are_their_bytes_and_a_newline(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_raw_messages_are_their_bytes_and_a_newline(capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     """The whole log is printed, and nothing goes to standard error."""
     assert logmq("consume", "t") == 0
-    captured = capfdbinary.readouterr()
+    captured = capsysbinary.readouterr()
     assert (captured.out, captured.err) == (b"one\ntwo\n\xff\n\n", b"")
 
 
-def test_json_format_prints_one_object_per_line(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_json_format_prints_one_object_per_line(capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     """It has the offset, the partition and the value, which is base64 unless it is UTF-8."""
     assert logmq("consume", "t", "--format", "json") == 0
-    assert [json.loads(line) for line in capfdbinary.readouterr().out.splitlines()] == [
+    assert [json.loads(line) for line in capsysbinary.readouterr().out.splitlines()] == [
         {"offset": 0, "partition": 0, "value": "one"},
         {"offset": 7, "partition": 0, "value": "two"},
         {"offset": 14, "partition": 0, "base64": "/wo="},
@@ -53,20 +53,20 @@ def test_json_format_prints_one_object_per_line(capfdbinary: pytest.CaptureFixtu
     ],
 )
 def test_from_and_count_limit_the_output(
-    args: list[str], out: bytes, capfdbinary: pytest.CaptureFixture[bytes]
+    args: list[str], out: bytes, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """Printing starts at or after `--from` and stops after `--count` messages, with and without --follow."""
     assert logmq("consume", "t", *args) == 0
-    assert capfdbinary.readouterr().out == out
+    assert capsysbinary.readouterr().out == out
 
 
 def test_messages_before_an_error_are_printed(
-    broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
+    broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """A damaged record ends the output with exit code 1 after all that could be read."""
     broker.answers[b"CONSUME t earliest 1000000"] = b"MESSAGE 0 3 one\nERR DAMAGED t/0 from 7 to 14\n"
     assert logmq("consume", "t") == 1
-    captured = capfdbinary.readouterr()
+    captured = capsysbinary.readouterr()
     assert (captured.out, captured.err) == (b"one\n", b"logmq: t/0 from 7 to 14 (DAMAGED)\n")
 
 
@@ -84,32 +84,32 @@ def test_follower_prints_each_message_at_once(broker: ScriptedBroker) -> None:
         assert process.wait(10) == 0
 
 
-def test_group_resumes_where_it_stopped(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_group_resumes_where_it_stopped(broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     """Each run starts after the previous run's output. --from applies only if nothing was committed."""
     assert logmq("consume", "t", "--group", "g", "--from", "7", "--count", "1") == 0
-    assert capfdbinary.readouterr().out == b"two\n"
+    assert capsysbinary.readouterr().out == b"two\n"
     assert logmq("consume", "t", "--group", "g", "--from", "earliest") == 0
-    assert capfdbinary.readouterr().out == b"\xff\n\n"
+    assert capsysbinary.readouterr().out == b"\xff\n\n"
     assert logmq("consume", "t", "-g", "g") == 0
-    assert capfdbinary.readouterr().out == b""
+    assert capsysbinary.readouterr().out == b""
     assert [line for line in broker.lines if line.startswith(b"COMMIT ")] == [b"COMMIT g t 14", b"COMMIT g t 20"]
 
 
 def test_a_group_commits_only_what_was_printed(
-    broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
+    broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """Messages beyond the count are left for the next run. Without messages, nothing is committed."""
     assert logmq("consume", "t", "--group", "g", "--follow", "--count", "2") == 0
     assert logmq("consume", "t", "--group", "h", "--from", "latest") == 0
     assert [line for line in broker.lines if line.startswith(b"COMMIT ")] == [b"COMMIT g t 14"]
-    assert capfdbinary.readouterr().out == b"one\ntwo\n"
+    assert capsysbinary.readouterr().out == b"one\ntwo\n"
 
 
-def test_a_group_with_members_is_refused(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_a_group_with_members_is_refused(broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     """The broker's refusal is printed, with exit code 1. An invalid group name is not sent at all."""
     broker.answers[b"COMMIT busy t 20"] = b"ERR GROUP_HAS_MEMBERS group 'busy' has members\n"
     assert logmq("consume", "t", "--group", "busy") == 1
-    assert b"has members" in capfdbinary.readouterr().err
+    assert b"has members" in capsysbinary.readouterr().err
     assert logmq("consume", "t", "--group", "two words") == 2
 
 
@@ -149,25 +149,27 @@ def partitions(broker: ScriptedBroker) -> None:
     ],
 )
 def test_all_partitions_are_read_by_default(
-    args: list[str], out: bytes, capfdbinary: pytest.CaptureFixture[bytes]
+    args: list[str], out: bytes, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """They are printed one after the other, and --count applies to their total."""
     assert logmq("consume", *args) == 0
-    assert capfdbinary.readouterr().out == out
+    assert capsysbinary.readouterr().out == out
 
 
 @pytest.mark.usefixtures("partitions")
-def test_numeric_offset_needs_a_single_partition(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_numeric_offset_needs_a_single_partition(capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     """The error shows how to name one."""
     assert logmq("consume", "t", "--from", "5") == 2
-    assert b"name one, such as t/0" in capfdbinary.readouterr().err
+    assert b"name one, such as t/0" in capsysbinary.readouterr().err
 
 
 @pytest.mark.usefixtures("partitions")
-def test_all_partitions_are_followed_at_once(broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_all_partitions_are_followed_at_once(
+    broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]
+) -> None:
     """Messages of each partition in order; the group commits each partition's progress."""
     assert logmq("consume", "t", "--follow", "--count", "5", "--group", "g") == 0
-    lines = capfdbinary.readouterr().out.splitlines()
+    lines = capsysbinary.readouterr().out.splitlines()
     assert sorted(lines) == [b"", b"1", b"2", b"one", b"two", b"\xff"]
     assert lines.index(b"one") < lines.index(b"two")
     assert broker.committed == {b"g t": b"20", b"g t/1": b"10"}
@@ -175,9 +177,9 @@ def test_all_partitions_are_followed_at_once(broker: ScriptedBroker, capfdbinary
 
 @pytest.mark.usefixtures("partitions")
 def test_an_error_of_one_followed_partition_ends_the_command(
-    broker: ScriptedBroker, capfdbinary: pytest.CaptureFixture[bytes]
+    broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """The other partitions do not hide it."""
     broker.answers[b"FOLLOW t/1 earliest"] = b"ERR DAMAGED t/1 from 0 to 5\n"
     assert logmq("consume", "t", "--follow") == 1
-    assert capfdbinary.readouterr().err == b"logmq: t/1 from 0 to 5 (DAMAGED)\n"
+    assert capsysbinary.readouterr().err == b"logmq: t/1 from 0 to 5 (DAMAGED)\n"

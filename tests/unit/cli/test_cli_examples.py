@@ -53,13 +53,13 @@ def run_line(line: str, capture: pytest.CaptureFixture[str], monkeypatch: pytest
 
 
 def test_the_examples_work_in_order(
-    logmq_own_broker: Broker, tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    logmq_own_broker: Broker, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each finds the topics, groups and files that the earlier ones made."""
     monkeypatch.setenv("LOGMQ_SERVER", logmq_own_broker.address)
     monkeypatch.chdir(tmp_path)
     for line, shown in examples():
-        printed = run_line(line, capfd, monkeypatch)
+        printed = run_line(line, capsys, monkeypatch)
         assert shown is None or printed == shown, line
     (exported,) = re.findall(r'^\{"_partition".*', DOCS.read_text(), re.MULTILINE)
     timeless = [re.sub('"_time":".*?"', "", each) for each in (exported, Path("deals.jsonl").read_text())]

@@ -88,7 +88,7 @@ def test_memory_is_freed_without_the_garbage_collector(
 
 @pytest.mark.parametrize("stored_as", ["plain", "batch"])
 def test_error_for_deleted_messages_names_the_seek_command(
-    stored_as: str, logmq_broker: Broker, capfd: pytest.CaptureFixture[str]
+    stored_as: str, logmq_broker: Broker, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The command in the message works as it is printed."""
     topic, group = f"emptied-group-{stored_as}", f"readers-{stored_as}"
@@ -98,12 +98,12 @@ def test_error_for_deleted_messages_names_the_seek_command(
         assert logmq("consume", f"{topic}/{partition}", "--group", group, "--count", "1") == 0
     assert logmq("topic", "empty", topic, "--yes") == 0
     store(logmq_broker, topic, 1, "new", 1)
-    capfd.readouterr()
+    capsys.readouterr()
     assert logmq("consume", topic, "--group", group) == 1
-    (command,) = re.findall(r"were deleted .* run: logmq (.*)", capfd.readouterr().err)
+    (command,) = re.findall(r"were deleted .* run: logmq (.*)", capsys.readouterr().err)
     assert logmq(*shlex.split(command)) == 0
     assert logmq("consume", topic, "--group", group) == 0
-    assert capfd.readouterr().out == "new\n"
+    assert capsys.readouterr().out == "new\n"
 
 
 class WithoutKafka(socketserver.BaseRequestHandler):
@@ -121,7 +121,7 @@ class WithoutKafka(socketserver.BaseRequestHandler):
 
 
 def test_records_are_the_same_if_the_leaders_cannot_be_reached(
-    logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+    logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """As with a tunnel to one broker of a cluster, which then forwards the requests."""
     assert logmq("topic", "create", "tunnelled", "--partitions", "2", "--stored-as", "batch") == 0
@@ -130,9 +130,9 @@ def test_records_are_the_same_if_the_leaders_cannot_be_reached(
         {"key": "", "value": {"base64": "AP8="}, "partition": 0, "timestamp_ms": 5},
     ]
     httpx.post(f"http://{logmq_broker.address}/topics/tunnelled/records", json={"records": records}).raise_for_status()
-    capfd.readouterr()
+    capsys.readouterr()
     assert logmq("consume", "tunnelled", "--format", "json") == 0
-    direct = capfd.readouterr().out
+    direct = capsys.readouterr().out
     monkeypatch.setattr("logmq.cli.source._LEADER_TIMEOUT_S", 0.1)
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), WithoutKafka) as proxy:
         proxy.target = tuple(logmq_broker.address.rsplit(":", 1))
@@ -141,16 +141,16 @@ def test_records_are_the_same_if_the_leaders_cannot_be_reached(
             assert logmq("consume", "tunnelled", "--format", "json", "--server", str(proxy.server_address[1])) == 0
         finally:
             proxy.shutdown()
-    assert (capfd.readouterr().out, direct.count("\n")) == (direct, 2)
+    assert (capsys.readouterr().out, direct.count("\n")) == (direct, 2)
 
 
 @pytest.mark.parametrize("form", ["raw", "json"])
-def test_offsets_outside_the_log(form: str, logmq_broker: Broker, capfd: pytest.CaptureFixture[str]) -> None:
+def test_offsets_outside_the_log(form: str, logmq_broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
     """Beyond the end there is nothing to print, and a deleted offset is refused, in every format."""
     topic = f"short-{form}"
     store(logmq_broker, topic, 2)
     assert logmq("consume", f"{topic}/0", "--from", "9", "--format", form) == 0
-    assert capfd.readouterr() == ("", "")
+    assert capsys.readouterr() == ("", "")
     assert logmq("topic", "empty", topic, "--yes") == 0
     assert logmq("consume", f"{topic}/0", "--from", "1", "--format", form) == 1
-    assert "offset 1 is no longer kept" in capfd.readouterr().err
+    assert "offset 1 is no longer kept" in capsys.readouterr().err

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -304,10 +303,8 @@ def main() -> int:
             rounds.append(measure_round(Bench(*servers, directory, options.count), rows))
     summaries = {row.title: summary(row, [one[row.title] for one in rounds]) for row in rows}
     print_table(summaries)
-    results = {"machine": facts, "versions": versions, "rounds": options.rounds, "calls": options.count}
-    options.results.mkdir(parents=True, exist_ok=True)
-    path = options.results / f"{machine.stem(facts)}-one-call.json"
-    path.write_text(json.dumps({**results, "rows": summaries}, indent=2) + "\n")
+    results = {"versions": versions, "rounds": options.rounds, "calls": options.count, "rows": summaries}
+    machine.write_results(options.results, "one-call", facts, results)
     return int(machine.was_busy(facts) or not all(one["goal_met"] for one in summaries.values()))
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 import logging
 import sys
 import tempfile
@@ -76,8 +75,7 @@ def main() -> None:
                 for who, seconds in waits.items():
                     results[name].setdefault(who, []).append(seconds)
     print(table(results))
-    path = RESULTS / f"{machine.stem(facts)}-failover.json"
-    path.write_text(json.dumps({"machine": facts, "longest_wait_s": results}, indent=1) + "\n")
+    machine.write_results(RESULTS, "failover", facts, {"longest_wait_s": results})
     sys.exit(any(max(map(max, waits.values())) > (_goal(name) or float("inf")) for name, waits in results.items()))
 
 

@@ -113,10 +113,7 @@ def main() -> int:
         for name in options.only:
             figures[name] = PARTS[name](options)
             print(name, json.dumps(figures[name], indent=2), flush=True)
-    options.results.mkdir(parents=True, exist_ok=True)
-    (options.results / f"{machine.stem(facts)}-queues.json").write_text(
-        json.dumps({"machine": facts, **figures}, indent=2) + "\n"
-    )
+    machine.write_results(options.results, "queues", facts, figures)
     return int(machine.was_busy(facts) or not all(part["goal_met"] for part in figures.values()))
 
 

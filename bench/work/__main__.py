@@ -171,9 +171,8 @@ def main() -> int:
         for one in (*OURS, *PEERS)
     }
     print_table(rows)
-    options.results.mkdir(parents=True, exist_ok=True)
-    results = {"machine": facts, "versions": versions, "rounds": options.rounds, "rows": rows}
-    (options.results / f"{machine.stem(facts)}-work.json").write_text(json.dumps(results, indent=2) + "\n")
+    results = {"versions": versions, "rounds": options.rounds, "rows": rows}
+    machine.write_results(options.results, "work", facts, results)
     return int(machine.was_busy(facts) or not all(row.get("goal_met", True) for row in rows.values()))
 
 

@@ -79,7 +79,7 @@ def _parsed(source: Source) -> Parsed:
         package = import_module(f"logmq.schemas.{_PACKAGES[source.type]}")
     except ImportError as error:
         raise MissingExtra(
-            f"{source.type} schemas need more packages ({error.name} is missing): "
+            f"{source.type} schemas need more packages (cannot import {error.name!r}): "
             "install LogMQ with its extra, as in pip install '.[registry]'"
         ) from None
     parsed: Parsed = package.parse(source)

@@ -135,8 +135,8 @@ def _too_large(request: Request) -> BodyTooLarge:
 def body_too_large(size_max: int, what: str = "the body") -> BodyTooLarge:
     """The error for a body, or for a part of one that has to be held in memory."""
     return BodyTooLarge(
-        f"{what} has more than {size_max} bytes (http_body_size_max_bytes); send less at a time, or lines of JSON as"
-        " application/x-ndjson, which has no size limit"
+        f"{what} has more than {size_max} bytes (http_body_size_max_bytes); send less at a time. Records can also"
+        " be sent as application/x-ndjson, which has no size limit"
     )
 
 

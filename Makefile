@@ -2,7 +2,7 @@
 #
 #   make serve                        the broker on port 8080, its data in ./data
 #   make serve ARGS="--port 9000"     the same with flags of `logmq serve`
-#   make test                         every check, in about twelve minutes on two cores
+#   make test                         every check, in twelve to fifteen minutes on two cores
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -35,7 +35,7 @@ serve: $(VENV)/.installed ## Start the broker on port 8080 with ./data; flags in
 # come first, and the lint takes what time they leave. Their pytest also compiles all tests, which each worker would do again.
 # PYTEST_ARGS may select tests of only one kind (pytest exits with 5 for the other), but must select some.
 test: export PYTHONDONTWRITEBYTECODE := # some machines set it: each of a thousand brokers would compile all modules again
-test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, about twelve minutes on two cores
+test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, twelve to fifteen minutes on two cores
 	@failed=; lint=$$(mktemp); \
 	nice -n 19 $(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
 	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS); alone=$$?; \

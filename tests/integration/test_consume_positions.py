@@ -53,24 +53,24 @@ def test_positions(
     form: str,
     hours: str,
     logmq_broker: Broker,
-    capsysbinary: pytest.CaptureFixture[bytes],
+    capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
     """The last ones, an age, a local time and an offset, for both."""
     keys = ["--key-separator", ""] if form == "keys" else []
     assert logmq("consume", hours, "--server", logmq_broker.address, *args, *keys) == 0
-    assert capsysbinary.readouterr().out == b"".join(b"%dh ago\n" % age for age in ages)
+    assert capfdbinary.readouterr().out == b"".join(b"%dh ago\n" % age for age in ages)
 
 
-def test_messages_of_plain_topics(logmq_broker: Broker, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_messages_of_plain_topics(logmq_broker: Broker, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """The last ones are counted, though their offsets are bytes."""
     for number in range(5):
         logmq_broker.append("lines", f"line {number}")
     assert logmq("consume", "lines", "--server", logmq_broker.address, "--from", "-2") == 0
-    assert capsysbinary.readouterr().out == b"line 3\nline 4\n"
+    assert capfdbinary.readouterr().out == b"line 3\nline 4\n"
 
 
 @pytest.mark.parametrize("text", ["-5m", "yesterday", "5 apples", "2026-13-01", ""])
-def test_no_position(text: str, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_no_position(text: str, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """The message shows what is allowed."""
     assert logmq("consume", "t", "--from", text) == 2
-    assert b"is not a position" in capsysbinary.readouterr().err.replace(b"\n", b" ")
+    assert b"is not a position" in capfdbinary.readouterr().err.replace(b"\n", b" ")

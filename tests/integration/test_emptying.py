@@ -11,7 +11,7 @@ from logmq.testing import Broker
 
 @pytest.mark.parametrize("stored_as", ["plain", "batch"])
 def test_the_messages_go_and_the_topic_stays(
-    stored_as: str, logmq_broker: Broker, capsysbinary: pytest.CaptureFixture[bytes]
+    stored_as: str, logmq_broker: Broker, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     """Its offsets go on, and so do its readers."""
     topic, server = f"emptied-{stored_as}", ["--server", logmq_broker.address]
@@ -22,12 +22,12 @@ def test_the_messages_go_and_the_topic_stays(
     assert producer.flush(10) == 0
     assert logmq("consume", topic, "--group", "g", *server) == 0
     assert logmq("topic", "empty", topic, "--yes", *server) == 0
-    capsysbinary.readouterr()
+    capfdbinary.readouterr()
     producer.produce(topic, "new", partition=1)
     assert producer.flush(10) == 0
     for group in ([], ["--group", "g"], ["--group", "another"]):
         assert logmq("consume", topic, *group, *server) == 0
-        assert capsysbinary.readouterr().out == b"new\n"
+        assert capfdbinary.readouterr().out == b"new\n"
 
 
 def test_it_asks_first(logmq_broker: Broker) -> None:

@@ -61,10 +61,10 @@ def test_format_patterns_work_on_plain_values() -> None:
 
 
 @pytest.mark.parametrize("form", ["%q", "%", "xml", ""])
-def test_unknown_format_is_refused(form: str, capsysbinary: Output) -> None:
+def test_unknown_format_is_refused(form: str, capfdbinary: Output) -> None:
     """The error lists the formats, and no request is sent."""
     assert logmq("consume", "t", "--server", "127.0.0.1:1", "--format", form or "%") == 2
-    assert b"use " in capsysbinary.readouterr().err
+    assert b"use " in capfdbinary.readouterr().err
 
 
 def test_csv_is_safe_for_spreadsheets() -> None:
@@ -165,13 +165,13 @@ def values(logmq_broker: Broker, logmq_topic: str, monkeypatch: pytest.MonkeyPat
     ],
 )
 @pytest.mark.parametrize("form", ["raw", "%k%v\\n"])
-def test_grep_behaves_like_grep(args: list[str], found: bytes, form: str, values: str, capsysbinary: Output) -> None:
+def test_grep_behaves_like_grep(args: list[str], found: bytes, form: str, values: str, capfdbinary: Output) -> None:
     """This covers anchors, case and counts, also in binary values."""
     assert logmq("consume", values, "--format", form, "--grep", *args) == 0
-    assert capsysbinary.readouterr().out == found
+    assert capfdbinary.readouterr().out == found
 
 
-def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capsysbinary: Output) -> None:
+def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capfdbinary: Output) -> None:
     """They keep their keys, in any partition, also if they are too large for one response."""
     records = [{"key": f"k{n}", "value": ("hit" if n % 7 == 0 else "no") + "x" * 10 * (n % 1000)} for n in range(3000)]
     for start in range(0, 3000, 1000):
@@ -182,21 +182,21 @@ def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capsy
     command = ("consume", logmq_topic, "--server", logmq_broker.address, "--grep", "^hit", "--format", "%o %k %S;")
     assert logmq(*command) == 0
     sizes = [(n, len(str(record["value"]))) for n, record in enumerate(records) if n % 7 == 0]
-    assert capsysbinary.readouterr().out.decode() == "".join(f"{n} k{n} {size};" for n, size in sizes)
+    assert capfdbinary.readouterr().out.decode() == "".join(f"{n} k{n} {size};" for n, size in sizes)
 
 
-def test_group_commits_past_messages_that_do_not_match(values: str, capsysbinary: Output) -> None:
+def test_group_commits_past_messages_that_do_not_match(values: str, capfdbinary: Output) -> None:
     """With --count, it commits only up to the last message printed."""
     assert logmq("consume", values, "--group", "g", "--grep", "ERROR", "-n", "1") == 0
     assert logmq("consume", values, "--group", "g", "--grep", "fine") == 0
     assert logmq("consume", values, "--group", "g") == 0
-    assert capsysbinary.readouterr().out == b"two\nERROR 2\n"
+    assert capfdbinary.readouterr().out == b"two\nERROR 2\n"
 
 
-def test_invalid_regular_expression_is_refused(capsysbinary: Output) -> None:
+def test_invalid_regular_expression_is_refused(capfdbinary: Output) -> None:
     """The error says where it is wrong."""
     assert logmq("consume", "t", "--grep", "a(") == 2
-    assert b"at position 1" in capsysbinary.readouterr().err
+    assert b"at position 1" in capfdbinary.readouterr().err
     assert logmq("consume", "t", "-i") == 2
 
 

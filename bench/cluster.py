@@ -26,6 +26,7 @@ from tests.integration.cluster.etcd_nodes import EtcdNodes  # noqa: E402
 from tests.integration.cluster.processes import Etcd, Seaweed  # noqa: E402
 
 from bench import machine  # noqa: E402
+from bench.report import write_results  # noqa: E402
 from logmq.clock import SYSTEM_CLOCK  # noqa: E402
 from logmq.config import Config, topic_settings  # noqa: E402
 from logmq.model import Format, TopicPartition  # noqa: E402
@@ -148,14 +149,8 @@ def main() -> None:
     shutil.rmtree(path)
     print(json.dumps(asdict(figures), indent=2))
     if arguments.keep:
-        name = f"{machine.stem(facts)}-cluster.json"
-        found = {
-            "machine": facts,
-            "etcd_nodes": arguments.etcd_nodes,
-            "goals": GOALS,
-            "figures": asdict(figures),
-        }
-        (RESULTS / name).write_text(json.dumps(found, indent=2, default=str) + "\n")
+        found = {"etcd_nodes": arguments.etcd_nodes, "goals": GOALS, "figures": asdict(figures)}
+        write_results(RESULTS, "cluster", facts, found)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from bench import machine
 from bench.compare import ROOT
 from bench.measures import commits, pressure, ready, start
 from bench.measures.figure import Figure
-from bench.report import machine_lines, write_json
+from bench.report import machine_lines, write_results
 from bench.rounds import temporary
 from bench.web import live, produce, scrape
 from logmq import __version__
@@ -55,9 +55,8 @@ def main(words: Sequence[str]) -> int:
                 figures += MEASURES[name](directory)
     lines = table(figures)
     print("\n".join(lines))
-    options.results.mkdir(parents=True, exist_ok=True)
+    write_results(options.results, "figures", facts, {"figures": [asdict(each) for each in figures]})
     stem = f"{machine.stem(facts)}-figures"
-    write_json(options.results / f"{stem}.json", {"machine": facts, "figures": [asdict(each) for each in figures]})
     title = f"# LogMQ against its goals, {facts['date'][:10]}, commit {facts['commit']}"
     page = [title, "", *lines, "", *machine_lines(facts, {"LogMQ": __version__}), ""]
     (options.results / f"{stem}.md").write_text("\n".join(page), encoding="utf-8")

@@ -6,7 +6,6 @@ A measurement does not begin on a busy machine. If other programs disturb it, it
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import platform
 import subprocess
@@ -69,13 +68,6 @@ def busy_words(facts: dict[str, Any]) -> str:
 def stem(facts: dict[str, Any]) -> str:
     """How the names of the result files begin. Git ignores those of a busy machine."""
     return f"{'busy-' if was_busy(facts) else ''}{facts['date'][:10]}-{facts['commit'].rstrip('+')}"
-
-
-def write_results(directory: Path, program: str, facts: dict[str, Any], figures: dict[str, Any]) -> None:
-    """Save a program's figures as JSON, with the facts about the machine."""
-    directory.mkdir(parents=True, exist_ok=True)
-    text = json.dumps({"machine": facts, **figures}, indent=2)
-    (directory / f"{stem(facts)}-{program}.json").write_text(text + "\n")
 
 
 def _facts(directory: Path) -> dict[str, Any]:

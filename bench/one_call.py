@@ -36,6 +36,7 @@ from bench.peers.logmq import LogMQServer
 from bench.peers.process import ServerProcess
 from bench.peers.redis import Redis, RedisServer
 from bench.queues.workers import LogMQJobs, RedisJobs, jobs_per_second
+from bench.report import write_results
 from bench.rounds import spread, temporary
 from logmq.load.plan import Load, LoadPlan
 from logmq.load.run import run
@@ -304,7 +305,7 @@ def main() -> int:
     summaries = {row.title: summary(row, [one[row.title] for one in rounds]) for row in rows}
     print_table(summaries)
     results = {"versions": versions, "rounds": options.rounds, "calls": options.count, "rows": summaries}
-    machine.write_results(options.results, "one-call", facts, results)
+    write_results(options.results, "one-call", facts, results)
     return int(machine.was_busy(facts) or not all(one["goal_met"] for one in summaries.values()))
 
 

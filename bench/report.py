@@ -8,7 +8,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.machine import busy_words, was_busy
+from bench.machine import busy_words, stem, was_busy
 from bench.rounds import Comparison, Round
 from bench.scenarios import BATCH, DEPTH, LOG_MESSAGES, SIZE, Scenario
 
@@ -170,3 +170,9 @@ def machine_lines(machine: dict[str, Any], versions: dict[str, str]) -> list[str
 def write_json(path: Path, content: dict[str, Any]) -> None:
     """Write JSON with a newline at its end."""
     path.write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
+
+
+def write_results(directory: Path, program: str, facts: dict[str, Any], figures: dict[str, Any]) -> None:
+    """Save a program's figures as JSON, with the facts about the machine."""
+    directory.mkdir(parents=True, exist_ok=True)
+    write_json(directory / f"{stem(facts)}-{program}.json", {"machine": facts, **figures})

@@ -15,6 +15,7 @@ from tests.integration.broker import STARTED
 from bench import machine
 from bench.failover.clients import KINDS
 from bench.failover.faults import FAULTS, STARTS, Cluster, running_cluster
+from bench.report import write_results
 
 RESULTS = Path(__file__).resolve().parents[1] / "results"
 Waits = dict[str, list[float]]
@@ -75,7 +76,7 @@ def main() -> None:
                 for who, seconds in waits.items():
                     results[name].setdefault(who, []).append(seconds)
     print(table(results))
-    machine.write_results(RESULTS, "failover", facts, {"longest_wait_s": results})
+    write_results(RESULTS, "failover", facts, {"longest_wait_s": results})
     sys.exit(any(max(map(max, waits.values())) > (_goal(name) or float("inf")) for name, waits in results.items()))
 
 

@@ -14,6 +14,7 @@ from bench import machine
 from bench.kafka.brokers import APACHE, OWN, ApacheKafka, Broker, LogMQ
 from bench.queues import priorities, sharing, waiting
 from bench.queues.workers import LogMQJobs, NatsJobs, RabbitJobs, RedisJobs, jobs_per_second
+from bench.report import write_results
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENDERS = {"logmq": LogMQJobs, "redis": RedisJobs, "nats": NatsJobs, "rabbitmq": RabbitJobs}
@@ -113,7 +114,7 @@ def main() -> int:
         for name in options.only:
             figures[name] = PARTS[name](options)
             print(name, json.dumps(figures[name], indent=2), flush=True)
-    machine.write_results(options.results, "queues", facts, figures)
+    write_results(options.results, "queues", facts, figures)
     return int(machine.was_busy(facts) or not all(part["goal_met"] for part in figures.values()))
 
 

@@ -25,6 +25,7 @@ from bench import machine
 from bench.peers.logmq import LogMQServer
 from bench.peers.process import ServerProcess, process_cpu_s
 from bench.peers.redis import Redis, RedisServer
+from bench.report import write_results
 from bench.rounds import spread, temporary
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -172,7 +173,7 @@ def main() -> int:
     }
     print_table(rows)
     results = {"versions": versions, "rounds": options.rounds, "rows": rows}
-    machine.write_results(options.results, "work", facts, results)
+    write_results(options.results, "work", facts, results)
     return int(machine.was_busy(facts) or not all(row.get("goal_met", True) for row in rows.values()))
 
 

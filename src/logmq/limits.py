@@ -398,8 +398,11 @@ KAFKA_RECEIVE_TIME_MAX_S = 60.0
 """How long a whole request may take while others wait for memory: 100 MiB at 14 Mbit/s."""
 
 KAFKA_REQUEST_ITEMS_MAX = 250_000
-"""Items in all arrays of one request, which take up to 200 bytes each: enough to name every partition that a broker has
-by default. A request with more ends its connection."""
+"""Array items and tagged fields in one request, which take up to 200 bytes each: enough to name every partition that a
+broker has by default. A request with more ends its connection."""
+
+KAFKA_TAGGED_FIELDS_MAX = 1000
+"""Unknown tagged fields in a row, which the event loop skips one by one. Known clients send none."""
 
 DESCRIBED_PARTITIONS_MAX = 2000
 """Partitions in one answer to DescribeTopicPartitions, which the client continues from there. Kafka's default."""
@@ -641,6 +644,9 @@ HTTP_SOCKET_MESSAGE_SIZE_MAX = 16 * MIB
 
 HTTP_SOCKET_PRODUCES_MAX = 16
 """Messages of one WebSocket that are being stored, all by one commit; beyond it no more are read."""
+
+HTTP_SOCKET_PING_INTERVAL_S = 20.0
+"""How often a WebSocket is pinged, and how long it has to answer. Proxies drop connections that idle for a minute."""
 
 HTTP_SOCKET_CLOSE_TIME_MAX_S = 5.0
 """How long a WebSocket may take to close, which is one round trip if the client is alive."""

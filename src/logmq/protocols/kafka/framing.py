@@ -19,7 +19,7 @@ from collections import deque
 from msgspec import Struct
 
 from logmq.errors import LogMQError
-from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, MIB
+from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KAFKA_TAGGED_FIELDS_MAX, KIB, MIB
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
 
 _SIZE = struct.Struct(">i")
@@ -245,7 +245,7 @@ def skip_tags(data: bytes | bytearray, position: int) -> int:
         if not data[position]:  # none, as from all known clients
             return position + 1
         count, position = uvarint_at(data, position)
-        if count > len(data) - position:
+        if count > min(len(data) - position, KAFKA_TAGGED_FIELDS_MAX):
             raise BadFrame(f"a request cannot have {count} tagged fields")
         for _ in range(count):
             _, position = uvarint_at(data, position)

@@ -117,13 +117,11 @@ class _Reader:
 
     def array(self, item: Callable[[_Reader], T]) -> list[T]:
         """A list; null is treated as empty."""
-        count = self._length(_I32)
+        count = max(self._length(_I32), 0)
         # Each item takes at least one byte, so a larger count is refused before any memory is allocated.
         if count > len(self._data) - self.position:
             raise MalformedKafkaRequest(f"an array of {count} items reaches beyond its request")
-        self._items_left -= count
-        if self._items_left < 0:
-            raise TooManyItems("the request names too many topics and partitions")
+        self._count_items(count)
         return [item(self) for _ in range(count)]
 
     def tags(self) -> None:
@@ -131,7 +129,14 @@ class _Reader:
         if self._flexible and self._data[self.position] == 0:
             self.position += 1
         elif self._flexible:
+            count, _ = uvarint_at(self._data, self.position)
+            self._count_items(count)
             self.position = skip_tags(self._data, self.position)
+
+    def _count_items(self, count: int) -> None:
+        self._items_left -= count
+        if self._items_left < 0:
+            raise TooManyItems("the request has too many topics, partitions and tagged fields")
 
     def _length(self, fixed: struct.Struct) -> int:
         if self._flexible:

@@ -48,7 +48,7 @@ def check_bounds(message_type: Any, data: bytes, position: int) -> None:
 
 
 class _Items:
-    """Counts the items of all arrays."""
+    """Counts the items of all arrays, and the tagged fields."""
 
     __slots__ = ("_left",)
 
@@ -68,6 +68,7 @@ def _walk(plan: MessageLayout, data: bytes, position: int, items: _Items) -> int
     if not plan.flexible:
         return position
     count, position = uvarint_at(data, position)
+    items.add(count)
     for _ in range(count):
         tag, position = uvarint_at(data, position)
         size, position = uvarint_at(data, position)

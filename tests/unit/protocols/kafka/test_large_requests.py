@@ -18,8 +18,10 @@ from logmq.limits import KAFKA_REQUEST_ITEMS_MAX
 from logmq.protocols.kafka import dispatch
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.dispatch import answer
-from logmq.protocols.kafka.framing import Frames
+from logmq.protocols.kafka.framing import BadFrame, Frames
 from logmq.protocols.kafka.messages import MalformedKafkaRequest, read_request
+from logmq.protocols.kafka.packing import uvarint
+from logmq.protocols.kafka.produce_request import TooManyItems, read_produce
 
 _ITEM_COUNT = 1000
 _ITEM_COUNTS = {"metadata": 2500}
@@ -78,3 +80,39 @@ def test_a_request_with_too_many_items_is_refused() -> None:
     names = struct.pack(">i", KAFKA_REQUEST_ITEMS_MAX + 1) + b"\0\0" * (KAFKA_REQUEST_ITEMS_MAX + 1)
     with pytest.raises(MalformedKafkaRequest, match="more than 250000"):
         read_request(api.key, 0, names, 0)
+
+
+def tagged_fields(count):
+    return uvarint(count) + b"\x7f\0" * count
+
+
+def produce_frame(version, rest):
+    """A Produce request of which `rest` is everything after the client id."""
+    request = struct.pack(">hhih", 0, version, 1, -1) + rest
+    (frame,) = Frames(1 << 20).feed(struct.pack(">i", len(request)) + request)
+    return frame
+
+
+@pytest.mark.parametrize("negative_count", [-1, -(2**31)])
+def test_a_negative_count_does_not_raise_the_item_limit(negative_count):
+    first = b"\0\1a" + struct.pack(">i", negative_count)
+    second = b"\0\1b" + struct.pack(">i", 9) + struct.pack(">ii", 0, -1) * 9
+    frame = produce_frame(3, struct.pack(">hhii", -1, 1, 1000, 2) + first + second)
+    assert [len(topic.partitions) for topic in read_produce(frame, items_max=11).topics] == [0, 9]
+    with pytest.raises(TooManyItems):
+        read_produce(frame, items_max=10)
+
+
+def test_tagged_fields_count_as_items():
+    """Skipping one takes as long as reading an item of an array."""
+    frame = produce_frame(9, b"\0\0" + struct.pack(">hi", 1, 1000) + b"\1" + tagged_fields(11))
+    assert read_produce(frame, items_max=11).topics == []
+    with pytest.raises(TooManyItems):
+        read_produce(frame, items_max=10)
+    with pytest.raises(MalformedKafkaRequest, match="more than 250000"):
+        read_request(APIS[16].key, 3, tagged_fields(KAFKA_REQUEST_ITEMS_MAX + 1), 0)
+
+
+def test_the_tagged_fields_of_a_header_are_limited():
+    with pytest.raises(BadFrame, match="1001 tagged fields"):
+        produce_frame(9, tagged_fields(1001))

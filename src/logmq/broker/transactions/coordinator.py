@@ -127,10 +127,12 @@ class TransactionCoordinator:
         """
         if not 0 < timeout_ms <= TRANSACTION_TIMEOUT_MAX_MS:
             raise InvalidTransactionTimeout(timeout_ms, TRANSACTION_TIMEOUT_MAX_MS)
-        self._check_not_lost(before)
 
         async def change(known: TransactionState | None) -> ProducerIdentity:
-            if known is None:
+            if known is not None:
+                self._check_not_lost(before)
+
+            if known is None:  # Kafka ignores `before` here, and some clients send zeros for "none"
                 row = await self._new_row(id, timeout_ms)
             elif known.repeats(*before):  # it has a new epoch already, of which it does not know
                 row = replace(known, phase=Phase.EMPTY, timeout_ms=timeout_ms, changed_ms=self._clock.now_ms())

@@ -377,3 +377,12 @@ async def test_administrators_find_and_end_a_hanging_transaction(client: AdminSe
     }  # fmt: skip
     await client.ask("write_txn_markers", markers=(marker,))
     assert client.broker.records.bounds(ORDERS).last_stable_offset == 2
+
+
+async def test_a_new_transactional_id_ignores_the_producer_id_of_the_request(client: AdminSession) -> None:
+    """@platformatic/kafka sends 0 instead of -1. For an id that is in use, Kafka fences that, too."""
+    request = {"transactional_id": "pay", "transaction_timeout": SECOND, "producer_id": 0, "producer_epoch": 0}
+    first = await client.ask("init_producer_id", 5, **request)
+    assert first.error_code is ErrorCode.none
+    assert await produce(client, ProducerIdentity(first.producer_id, first.producer_epoch), "a") is ErrorCode.none
+    assert (await client.ask("init_producer_id", 5, **request)).error_code is ErrorCode.producer_fenced

@@ -1,4 +1,4 @@
-"""What `send` accepts is read back equal, and the arguments may be what people have at hand."""
+"""What `send` accepts is read back without loss, and the arguments may be what people have at hand."""
 
 from __future__ import annotations
 
@@ -6,7 +6,11 @@ import math
 from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import Path
 from typing import Annotated, Any, Literal
+from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -66,6 +70,22 @@ class Cancelled(Created):
     reason: str = ""
 
 
+class Imported(Created):
+    pass
+
+
+class Color(Enum):
+    RED = 1
+
+
+class Renamed(msgspec.Struct, rename="camel"):
+    top_level: float
+
+
+class Envelope(pydantic.BaseModel):
+    body: Any
+
+
 class Event(msgspec.Struct):
     at: datetime
 
@@ -96,10 +116,14 @@ def topic_of(logmq_broker: Broker, logmq_topic: str):
         (Reading, changed(Reading(level=1), level="high"), "not a valid Reading"),
         (dict, {"a": [1, {"b": math.inf}]}, "value['a'][1]['b'] is inf, but would be read back as None"),
         (dict, {"a": np.float64("nan")}, "read back as None"),
-        (dict, {1: "a"}, "read back as {'1': 'a'}"),
-        (dict, {"a": b"x"}, "read back as 'eA=='"),
-        (dict, {"a": (1, 2)}, "read back as [1, 2]"),
-        (dict, {"a": datetime(2030, 1, 1)}, "read back as '2030-01-01T00:00:00'"),
+        (dict, {1: "a", "1": "b"}, "read back as {'1': 'b'}"),
+        (dict, {1: (datetime(2030, 1, 1), {math.nan})}, "value[1][1][0] is nan"),
+        (dict, {"a": Login(password="hunter2")}, "value['a'].password is SecretStr"),
+        (dict, {"a": Renamed(math.inf)}, "value['a'].top_level is inf"),
+        (dict, {"a": np.datetime64("2030-01-01T00:00:00.000000001")}, "value['a'] is"),
+        (list[float], [2**53 + 1], "value[0] is"),
+        (list[Created], [{"id": 1, "reason": "late"}], "read back as Created(id=1)"),
+        (Created | Imported, Imported(1), "read back as Created(id=1)"),
         (Identity, Identity(math.nan), "value.level is nan"),
         (Created, Cancelled(1, "late"), "read back as Created(id=1)"),
         (Created | Deleted, Deleted(1), "read back as Created(id=1)"),
@@ -107,7 +131,7 @@ def topic_of(logmq_broker: Broker, logmq_topic: str):
         (Event, Event(np.datetime64("2030-01-01T00:00:00.000000001")), "value.at is"),
     ],
 )
-def test_a_value_that_would_change_is_refused(topic_of, kind: Any, value: object, words: str) -> None:
+def test_a_value_that_would_lose_information_is_refused(topic_of, kind: Any, value: object, words: str) -> None:
     with pytest.raises(TypeError) as raised:
         topic_of(kind).send(value)
     assert words in str(raised.value)
@@ -147,6 +171,28 @@ def test_values_are_read_back_equal(topic_of, kind: Any, values: list[object]) -
 )
 def test_a_value_is_accepted_if_only_its_comparison_is_too_strict(topic_of, value: object, stored: bytes) -> None:
     topic_of(type(value)).send(value)
+    assert [message.value for message in topic_of(bytes).read()] == [stored]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "stored"),
+    [
+        (dict, {"a": datetime(2030, 1, 1, tzinfo=UTC)}, b'{"a":"2030-01-01T00:00:00Z"}'),
+        (dict, {"a": UUID(int=0)}, b'{"a":"00000000-0000-0000-0000-000000000000"}'),
+        (dict, {1: Decimal("1.10"), 2: (1, {2})}, b'{"1":"1.10","2":[1,[2]]}'),
+        (list, [b"x", Color.RED, timedelta(days=1), msgspec.Raw(b"null")], b'["eA==",1,"P1D",null]'),
+        (list, [Created(1), Renamed(1.5), Aliased(amount=5)], b'[{"id":1},{"topLevel":1.5},{"Amount":5}]'),
+        (list[int], (1, 2), b"[1,2]"),
+        (set[int], [2, 1], b"[2,1]"),
+        (list[Cancelled], [{"id": 1}], b'[{"id":1}]'),
+        (list[Renamed], [{"topLevel": 1}], b'[{"topLevel":1}]'),
+        (Created, Imported(1), b'{"id":1}'),
+        (Event, Event("2030-01-01T00:00:00"), b'{"at":"2030-01-01T00:00:00"}'),
+        (Envelope, Envelope(body={1: (Path("/a"),)}), b'{"body":{"1":["/a"]}}'),
+    ],
+)
+def test_a_value_that_only_changes_its_form_is_stored(topic_of, kind: Any, value: object, stored: bytes) -> None:
+    topic_of(kind).send(value)
     assert [message.value for message in topic_of(bytes).read()] == [stored]
 
 

@@ -1,0 +1,160 @@
+"""Compares a value with what is read back from its JSON, and finds the information that was lost on the way.
+
+A change of form is no loss: a `datetime` may come back as text, a tuple as a list, or a dataclass as a dict.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import reprlib
+from collections import deque
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from enum import Enum
+from math import isfinite
+from typing import Any, NamedTuple
+
+import msgspec
+
+from logmq.arguments import native
+
+_UNSEEN = object()
+"""Stands for a field that is stored under another name, or in an array. It can only be judged by itself."""
+_COLLECTIONS = (list, tuple, set, frozenset, deque)
+
+_short = reprlib.Repr()
+_short.maxstring = _short.maxother = 80
+
+_Pairs = list[tuple[Any, Any, Any]]
+"""For each part of a value: its key, index or name, what was sent, and what was read back."""
+
+
+class Loss(NamedTuple):
+    """A part of a value that readers would not get. Its `path` is written as in `[0].id`."""
+
+    path: str
+    sent: object
+    decoded: object
+
+    def __str__(self) -> str:
+        fate = "not be stored as it is" if self.decoded is _UNSEEN else f"be read back as {_short.repr(self.decoded)}"
+        return f"value{self.path} is {_short.repr(self.sent)}, but would {fate}"
+
+
+def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss | None:
+    """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON."""
+    if _is_equal(sent, decoded):
+        return None
+    if isinstance(sent, Enum) and not isinstance(decoded, Enum):
+        return find_loss(sent.value, decoded, as_json)
+
+    step = "[{!r}]"
+    if isinstance(sent, Mapping):
+        pairs = _paired_entries(sent, decoded, as_json)
+    elif isinstance(sent, _COLLECTIONS) or (type(sent).__name__ == "ndarray" and sent.ndim):
+        pairs = _paired_items(sent, decoded)
+    elif (fields := fields_of(sent)) is not None:
+        pairs = _paired_fields(sent, fields, decoded)
+        step = ".{}"
+    else:
+        return None if _is_scalar_kept(sent, decoded) else Loss("", sent, decoded)
+
+    if pairs is None:
+        return Loss("", sent, decoded)
+    for key, before, after in pairs:
+        if (loss := find_loss(before, after, as_json)) is not None:
+            return loss._replace(path=step.format(native(key)) + loss.path)
+    return None
+
+
+def _is_equal(sent: object, decoded: object) -> bool:
+    try:
+        return bool(sent == decoded)
+    except ValueError:  # NumPy compares arrays element by element
+        return False
+
+
+def fields_of(value: Any) -> dict[str, object] | None:
+    """The fields of an object by name; None if it is not of a kind that has fields."""
+    kind = type(value)
+    if hasattr(kind, "model_validate_json"):
+        return {name: getattr(value, name, None) for name in [*kind.model_fields, *(value.model_extra or ())]}
+    if dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(kind)]
+    elif isinstance(value, msgspec.Struct):
+        names = list(value.__struct_fields__)
+    elif hasattr(kind, "__attrs_attrs__"):
+        names = [field.name for field in kind.__attrs_attrs__]
+    else:
+        return None
+    return {name: getattr(value, name, None) for name in names}
+
+
+# -- matching the parts; each function returns None if some are missing ------------------------------------------------
+
+
+def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[object], Any]) -> _Pairs | None:
+    if decoded is _UNSEEN:
+        return [(key, part, _UNSEEN) for key, part in sent.items()]
+    if (fields := fields_of(decoded)) is not None:  # a dict was given for an object, whose JSON may have other names
+        stored = as_json(decoded)
+        decoded = {**stored, **fields} if isinstance(stored, dict) else fields
+    if not isinstance(decoded, Mapping):
+        return None
+    if sent.keys() <= decoded.keys():
+        return [(key, part, decoded[key]) for key, part in sent.items()]
+    if fields is None and len(sent) == len(decoded):  # the keys have changed their form, but not their order
+        return list(zip(sent, sent.values(), decoded.values(), strict=True))
+    return None
+
+
+def _paired_items(sent: Any, decoded: Any) -> _Pairs | None:
+    is_collection = isinstance(decoded, _COLLECTIONS) or type(decoded).__name__ == "ndarray"
+    if decoded is not _UNSEEN and not (is_collection and len(sent) <= len(decoded)):
+        return None
+    if decoded is _UNSEEN or isinstance(decoded, set | frozenset):  # which has another order
+        return [(index, part, _UNSEEN) for index, part in enumerate(sent)]
+    return list(zip(range(len(sent)), sent, decoded, strict=False))
+
+
+def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pairs | None:
+    if decoded is None:
+        return None
+    if (after := fields_of(decoded)) is None:  # the topic's type does not name the object's class
+        after = decoded if isinstance(decoded, dict) else {}
+    elif not isinstance(sent, type(decoded)) or not fields.keys() <= after.keys():
+        return None
+    return [(name, part, after.get(name, _UNSEEN)) for name, part in fields.items()]
+
+
+# -- values without parts ----------------------------------------------------------------------------------------------
+
+
+def _is_scalar_kept(sent: Any, decoded: Any) -> bool:  # noqa: PLR0911 - one for each kind of value
+    """Whether `decoded` says all that `sent` does, although the two are not equal."""
+    plain = native(sent)
+    if hasattr(sent, "get_secret_value"):  # pydantic masks these, unless the model says otherwise
+        return _is_equal(sent.get_secret_value(), decoded)
+    if not _is_equal(sent, sent) and not _is_equal(decoded, decoded):  # both are NaN
+        return True
+    if (isinstance(plain, float) and not isfinite(plain)) or _has_nanoseconds(sent, plain):
+        return False
+    if decoded is None or sent is None:
+        return decoded is _UNSEEN or isinstance(sent, msgspec.Raw)
+    if isinstance(plain, datetime) and isinstance(decoded, datetime) and plain.tzinfo and decoded.tzinfo:
+        return not plain - decoded  # in the hour that is repeated in autumn, times of different zones are never equal
+    if isinstance(plain, int | float) and isinstance(decoded, int | float):
+        return plain == decoded
+    if type(plain) is not type(decoded):
+        return True
+    has_no_equality = type(plain).__eq__ is vars(object)["__eq__"] and not isinstance(plain, Enum)
+    return has_no_equality or _is_equal(plain, decoded)
+
+
+def _has_nanoseconds(sent: Any, plain: object) -> bool:
+    """Whether a time of NumPy or pandas is more precise than Python's, in whose form it is stored."""
+    if not isinstance(plain, datetime | timedelta):
+        return False
+    if plain is not sent:
+        return bool(type(sent)(plain) != sent)  # NumPy compares nanoseconds only with its own types
+    return bool(getattr(sent, "nanosecond", 0) or getattr(sent, "nanoseconds", 0))

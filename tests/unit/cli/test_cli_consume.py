@@ -98,9 +98,8 @@ def test_group_resumes_where_it_stopped(broker: ScriptedBroker, capsysbinary: py
 def test_a_group_commits_only_what_was_printed(
     broker: ScriptedBroker, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
-    """Messages beyond the count are left for the next run. Without messages, nothing is committed."""
+    """Messages beyond the count are left for the next run."""
     assert logmq("consume", "t", "--group", "g", "--follow", "--count", "2") == 0
-    assert logmq("consume", "t", "--group", "h", "--from", "latest") == 0
     assert [line for line in broker.lines if line.startswith(b"COMMIT ")] == [b"COMMIT g t 14"]
     assert capsysbinary.readouterr().out == b"one\ntwo\n"
 

@@ -153,7 +153,24 @@ async def _consume(server: Address, target: Target, span: ReadSpan, printer: Pri
             await place.join()
         committed = await place.committed(source.starts)
         _check_offsets(group, committed, source.topic, whole_topic=target.index is None)
+        if span.start != "earliest" and not span.start.isdigit():
+            committed |= await _commit_starts(source, place, committed)
         await printer.print(replace(source, starts={**source.starts, **committed}), place)
+
+
+async def _commit_starts(source: MessageSource, place: GroupPosition, committed: Mapping[int, int]) -> dict[int, int]:
+    """Commit and return the start of each partition that has no offset yet.
+
+    A position such as `latest`, `-10` or `15m` moves, so the next run would skip messages if this one prints none.
+    """
+    starts = {}
+    for partition in source.topic.partitions:
+        index = partition.index
+        if index in source.starts and index not in committed:
+            start = source.starts[index]
+            starts[index] = start if isinstance(start, int) else partition.high_watermark
+            await finish(place.commit(index, starts[index]))
+    return starts
 
 
 async def _source(server: Address, target: Target, span: ReadSpan, printer: Printer) -> MessageSource:

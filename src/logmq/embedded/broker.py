@@ -274,7 +274,8 @@ class Broker(Log):
         """Return an iterator over the messages of one partition, without using a connection.
 
         It begins at `offset`, which is a number, `"earliest"` or `"latest"`, and stops at the end of the log or after
-        `count` messages. The iteration raises `UnknownTopic`, `UnknownPartition` or `OffsetOutOfRange`.
+        `count` messages. The iteration raises `UnknownTopic`, `UnknownPartition`, or `OffsetOutOfRange` if the messages
+        at `offset` have been deleted. An offset beyond the end is no error.
         """
         where = TopicPartition(topic, partition)
         return self._messages(where, self._fixed(where, offset), count, follows=False)

@@ -15,7 +15,7 @@ from logmq.arguments import check_count, check_number, checked
 from logmq.client.errors import ServerError
 from logmq.client.listings import listed_jobs, listed_queues
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
-from logmq.errors import UnknownGroup, UnknownQueue
+from logmq.errors import InvalidSetting, UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
@@ -56,6 +56,10 @@ SETTINGS: Mapping[str, tuple[str, type]] = {
 """For each attribute of `QueueSettings`, the broker's name for it and its type."""
 
 _STATES = {"retry": ("dead", "delayed"), "cancel": ("ready", "delayed", "dead"), "list": tuple(map(str, JobState))}
+
+
+class InvalidDuration(InvalidSetting, ValueError):
+    """A duration is out of range for every setting. Like other wrong arguments, it is also a `ValueError`."""
 
 
 async def all_queues(admin: Admin, group: str | None) -> list[QueueInfo]:
@@ -212,14 +216,17 @@ def _parsed(name: str, kind: type, text: str) -> Any:
 
 
 def _encoded(field: str, value: Any) -> tuple[str, Any]:
-    """The broker's name and value for a keyword argument of `configure`. Raises: TypeError, ValueError."""
+    """The broker's name and value for a keyword argument of `configure`. Raises: TypeError, InvalidSetting."""
     if field not in SETTINGS:
         raise TypeError(f"there is no setting {field!r}; the settings are {', '.join(SETTINGS)}")
     name, kind = SETTINGS[field]
     if value is None:
         return name, None
     if kind is timedelta:
-        return name, f"{duration_ms(value, field, 0, JOB_DELAY_MAX_MS)}ms"
+        try:
+            return name, f"{duration_ms(value, field, 0, JOB_DELAY_MAX_MS)}ms"
+        except ValueError as error:
+            raise InvalidDuration(name, str(error)) from None
     if kind is float:
         return name, str(check_number(value, field))
     return name, checked(value, kind, field)

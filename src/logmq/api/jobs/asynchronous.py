@@ -297,7 +297,10 @@ class AsyncQueue(Generic[T]):
         return await self._admin().change_jobs("cancel", jobs)
 
     async def cancel_all(self, *states: JobStateName) -> int:
-        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number."""
+        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number.
+
+        This creates the queue if no worker has done so yet.
+        """
         return await self._admin().change_all("cancel", states or ["ready", "delayed"])
 
     async def settings(self) -> QueueSettings:

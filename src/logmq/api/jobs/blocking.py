@@ -279,7 +279,10 @@ class Queue(Generic[T]):
         return self._call(lambda admin: admin.change_jobs("cancel", jobs))
 
     def cancel_all(self, *states: JobStateName) -> int:
-        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number."""
+        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number.
+
+        This creates the queue if no worker has done so yet.
+        """
         return self._call(lambda admin: admin.change_all("cancel", states or ["ready", "delayed"]))
 
     def settings(self) -> QueueSettings:

@@ -15,6 +15,7 @@ from uuid import uuid4
 from logmq.api.kafka.cluster import GROUP, ClusterClient, CoordinatorClient
 from logmq.api.kafka.link import Links, process_name
 from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Code, RequestType
+from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
 
 _JOINING, _LEAVING = 0, -1
@@ -108,6 +109,8 @@ class GroupMemberClient:
                 self._id = str(uuid4())
             self.session += 1
             return 0.0
+        if answer.code == Code.GROUP_ID_NOT_FOUND:  # a join creates the group, unless it has another type
+            raise ServerError("GROUP_IN_USE", answer.reason)
         self._coordinator.check(answer.code, answer.reason)
         self.epoch = answer.member_epoch
         if answer.assignment is not None:

@@ -6,8 +6,6 @@ line of help for each, so that neither `logmq --help` nor `logmq serve` loads wh
 
 from __future__ import annotations
 
-import os
-import sys
 from importlib import import_module
 from typing import Any
 
@@ -118,10 +116,5 @@ def run(args: list[str]) -> Any:
     """Run the command line. Raises: SystemExit: with the exit code."""
     if args[:1] == ["help"]:  # `logmq help topic` is `logmq topic --help`
         args = [*args[1:], "--help"]
-    for name in ("stdin", "stdout", "stderr"):
-        if getattr(sys, name) is None:  # as after `>&-`; the next socket must not get its descriptor
-            null = os.open(os.devnull, os.O_RDWR)
-            os.set_inheritable(null, True)
-            setattr(sys, name, os.fdopen(null, "r" if name == "stdin" else "w"))
     shell_completion.answer_earlier_script(logmq)
     return logmq.main(args, prog_name="logmq")

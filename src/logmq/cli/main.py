@@ -8,6 +8,7 @@ knows the same flags and has better error messages.
 from __future__ import annotations
 
 import gc
+import os
 import sys
 from collections.abc import Sequence
 from typing import NoReturn
@@ -15,6 +16,7 @@ from typing import NoReturn
 
 def main(args: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit the process with its code."""
+    _replace_closed_streams()
     words = sys.argv[1:] if args is None else list(args)
     # Imported late: each command line loads only what it needs.
     if words[:1] == ["serve"]:
@@ -33,3 +35,11 @@ def main(args: Sequence[str] | None = None) -> NoReturn:
     with loading():
         from logmq.cli.app import run  # noqa: PLC0415
     raise SystemExit(run(words))
+
+
+def _replace_closed_streams() -> None:
+    for name in ("stdin", "stdout", "stderr"):
+        if getattr(sys, name) is None:  # as after `>&-`; the next socket must not get its descriptor
+            null = os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(null, True)
+            setattr(sys, name, os.fdopen(null, "r" if name == "stdin" else "w"))

@@ -24,6 +24,7 @@ from logmq.embedded.forks import Held, identity_of, release_in_children
 from logmq.embedded.loop import has_greenlets
 from logmq.errors import DirectoryInUse, LogMQError
 from logmq.log_relay import relay_broker_logging
+from logmq.loops import reserve_standard_descriptors
 from logmq.server.descriptors import descriptor_limit, with_connections_that_fit
 from logmq.server.host import Started
 from logmq.server.server import Server
@@ -119,6 +120,7 @@ class BrokerThread:
         _stop_abandoned(config.data_dir)
         self.directory = config.data_dir.absolute()
         self._host = host
+        reserve_standard_descriptors()
         self._loop = new_loop()
         self._has_ended = False
         _RUNNING[self] = owner

@@ -31,7 +31,7 @@ from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.session.timeouts import session_factory
 from logmq.arguments import check_count, check_several
 from logmq.client.address import Address
-from logmq.client.errors import ClientClosed, OutcomeUnknown
+from logmq.client.errors import ClientClosed
 from logmq.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
@@ -149,18 +149,7 @@ class Topic(TopicHandle[T]):
         """
         headers = with_job_headers(headers, delay, due, dedup_id, priority)
         message = self._codec.outgoing(None, self._codec.now_ms(), value, key, headers, timestamp, partition)
-        runner = self._runner()
-        outcome = runner.session.send_directly(self._codec.topic, message)
-        if isinstance(outcome, Receipt):
-            return outcome
-        if outcome is None:
-            return runner.call(runner.session.send(self._codec.topic, message))
-        try:
-            return runner.call(runner.session.resume(message, outcome))
-        except ClientClosed:
-            if outcome.is_in_doubt:
-                raise OutcomeUnknown("the client was closed before the broker answered") from None
-            raise
+        return self._runner().send(self._codec.topic, message)
 
     def send_many(
         self,

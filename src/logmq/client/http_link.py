@@ -14,7 +14,7 @@ import msgspec
 
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
-from logmq.client.link import reached
+from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import Problem
@@ -23,9 +23,6 @@ from logmq.wire.http.registry import ErrorAnswer
 A = TypeVar("A")
 
 _READ_SIZE = 256 * 1024
-_IDLE_MAX_S = 60.0
-"""A connection that was silent for longer is reopened: the broker closes it after 75 seconds, and whether a request
-that it crosses was carried out would be unknown."""
 
 
 class RequestRefused(ServerError):
@@ -140,10 +137,15 @@ class HttpLink:
         if streams is not None:
             streams[1].transport.abort()
 
+    def discard(self) -> None:
+        """Close the connection after its event loop has been closed."""
+        if self._streams is not None:
+            close_without_loop(self._streams[1].transport)
+
     async def _connected(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         await asyncio.sleep(0)  # the caller may have blocked the loop, which learns only now that the broker has closed
         idle_s = asyncio.get_running_loop().time() - self._used_s
-        if self._streams is not None and (self._streams[0].at_eof() or idle_s > _IDLE_MAX_S):
+        if self._streams is not None and (self._streams[0].at_eof() or idle_s > IDLE_MAX_S):
             await self.close()
         if self._streams is None:
             address = self._address

@@ -8,6 +8,7 @@ import re
 import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TypeVar, cast
 
 from logmq.client.address import Address
@@ -18,6 +19,10 @@ from logmq.client.tls import explain
 
 E = TypeVar("E", bound=Exchange)
 T = TypeVar("T")
+
+IDLE_MAX_S = 25.0
+"""Clients that reconnect replace a connection that was idle for longer. A firewall or a proxy may have silently
+forgotten it, and the broker closes an HTTP connection after 75 seconds, which could cross a request."""
 
 _OUTGOING_SIZE_MAX = 1024 * 1024
 """Bytes that may wait to be sent before `drain` blocks: enough to keep the pipe full while the loop is busy."""
@@ -171,6 +176,18 @@ async def reached(address: Address, timeout_s: float, connect: Callable[[ssl.SSL
         raise CannotConnect(str(address), explain(error)) from error
     except (OSError, UnicodeError) as error:
         raise CannotConnect(str(address), _reason(error)) from error
+
+
+def close_without_loop(transport: asyncio.WriteTransport) -> None:
+    """Close a connection whose event loop has been closed. uvloop has done that already, but asyncio has not."""
+    if transport.is_closing():
+        return
+    # asyncio has no public way to the socket. Without this attribute, the garbage collector closes it later.
+    connection = getattr(transport.get_extra_info("socket"), "_sock", None)
+    with suppress(RuntimeError):
+        transport.abort()
+    if connection is not None:
+        connection.close()
 
 
 def _reason(error: OSError | UnicodeError) -> str:

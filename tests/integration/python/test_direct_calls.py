@@ -257,12 +257,15 @@ def test_a_refusal_in_the_text_protocol_is_retried(broker: Broker, name: str) ->
 def test_the_message_after_ctrl_c_is_not_taken_for_a_repetition(
     broker: Broker, log: logmq.Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def interrupt() -> None:
+        broker.delay(0)
+        ctrl_c()
+
     monkeypatch.setattr("logmq.api.kafka.direct_link.REST_S", 0)
     topic = warmed_up(log, name)
     broker.delay(600)
-    with signalled(has_stored(broker, name, 3), ctrl_c), pytest.raises(KeyboardInterrupt):
+    with signalled(has_stored(broker, name, 3), interrupt), pytest.raises(KeyboardInterrupt):
         topic.send(b"2")
-    broker.delay(0)
     assert [topic.send(value).offset for value in (b"3", b"4", b"5")] == [3, 4, 5]
     assert values(log, name) == [b"0", b"1", b"2", b"3", b"4", b"5"]
 

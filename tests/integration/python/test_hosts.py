@@ -19,9 +19,11 @@ import pytest
 from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess, environment, run
 from tests.integration.python.logs import until
-from tests.ports import refusing_address
+from tests.ports import free_ports, refusing_address
 
 import logmq
+
+WITHOUT_STREAMS = ["/bin/sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
 
 
 def program(text: str) -> list[str]:
@@ -51,6 +53,56 @@ def test_an_async_client_outlives_event_loops(broker: logmq.Broker, name: str) -
     topic = logmq.AsyncClient(broker.address).topic(name)
     assert [asyncio.run(topic.send(b"")).offset for _ in range(2)] == [0, 1]
     gc.collect()
+
+
+@pytest.mark.parametrize("module", ["asyncio", "uvloop"])
+def test_loops_that_are_closed_by_hand_leave_nothing_open(broker: logmq.Broker, name: str, module: str) -> None:
+    text = f"""
+        import gc, os, warnings, logmq, {module}
+        warnings.simplefilter("ignore", ResourceWarning)
+        gc.disable()
+        log = logmq.AsyncClient()
+
+        async def use():
+            await log.topic("{name}").send(b"")
+            async for job in log.topic("{name}").jobs("{name}", timeout=0):
+                await job.done()
+            await log.topics()
+
+        counts = set()
+        for _ in range(4):
+            loop = {module}.new_event_loop()
+            loop.run_until_complete(use())
+            loop.close()
+            counts.add(len(os.listdir("/dev/fd")))
+        gc.collect()
+        print(len(counts))
+    """
+    assert output_of(text, broker) == "1\n"
+
+
+@pytest.mark.parametrize("kind", ["Broker", "Client"])
+def test_a_program_without_standard_streams_ends_normally(broker: logmq.Broker, name: str, kind: str) -> None:
+    """What it writes to their descriptors reaches no file or socket of LogMQ."""
+    text = f"""
+        import os, logmq
+        with logmq.{kind}() as log:
+            log.topic("{name}").send(b"")
+            assert all(os.path.samestat(os.fstat(number), os.stat(os.devnull)) for number in range(3))
+    """
+    assert run([*WITHOUT_STREAMS, *program(text)], variables={"LOGMQ_SERVER": broker.address}) == (0, "")
+
+
+def test_a_server_without_standard_streams_ends_normally(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    serve = [sys.executable, "-m", "logmq", "serve", "--port", str(port), "--data-dir", str(tmp_path)]
+    with subprocess.Popen([*WITHOUT_STREAMS, *serve], env=environment()) as server:
+        try:
+            with logmq.Client(f"127.0.0.1:{port}", timeout=30) as log:
+                log.topic("t").send(b"")
+        finally:
+            server.terminate()
+    assert server.returncode == 0
 
 
 def test_a_dropped_client_ends_its_thread(broker: logmq.Broker, name: str) -> None:

@@ -44,7 +44,9 @@ class DirectWorker(ABC):
         if self._skipped_takes:
             self._skipped_takes -= 1
             return False
-        if worker.plan.prefetch or not (worker.may_take and self._acquire()):  # acknowledgements do the prefetching
+        if worker.plan.prefetch:  # acknowledgements do the prefetching
+            return False
+        if not (worker.may_take and self._acquire(ack_count=0)):
             return False
         try:
             await self._ask_and_take([], 1)
@@ -59,7 +61,7 @@ class DirectWorker(ABC):
         # Only the caller that takes jobs may prefetch here. Otherwise it could be waiting, and not notice the stock.
         is_possible = not hold.is_submitted and (not self._worker.plan.prefetch or self._taker == self._caller())
         try:
-            if is_possible and self._acquire():
+            if is_possible and self._acquire(ack_count=1):
                 try:
                     await self._acknowledge(hold)
                 finally:
@@ -133,7 +135,7 @@ class DirectWorker(ABC):
         """A number that identifies the current thread or task."""
 
     @abstractmethod
-    def _acquire(self) -> bool:
+    def _acquire(self, ack_count: int) -> bool:
         """Begin a turn, in which the caller may use `_ask`; False if the worker has to make the request."""
 
     @abstractmethod
@@ -169,11 +171,12 @@ class DirectThreadWorker(DirectWorker):
 
     _caller = staticmethod(get_ident)
 
-    def _acquire(self) -> bool:
+    def _acquire(self, ack_count: int) -> bool:
         earlier = self._last_submitted
         if not self._worker.is_idle or (earlier is not None and not earlier.is_answered):
             return False
-        if (link := self._links.direct.acquire(self._links.reached.get(self._worker.plan.group))) is None:
+        twin = self._links.reached.get(self._worker.plan.group)
+        if (link := self._links.direct.acquire(twin, keeps_locks=len(self._worker.held) > ack_count)) is None:
             return False
         self._link = link
         return True
@@ -199,9 +202,9 @@ class DirectTaskWorker(DirectWorker):
     def _caller(self) -> int:
         return id(asyncio.current_task())
 
-    def _acquire(self) -> bool:
+    def _acquire(self, ack_count: int) -> bool:
         link = self._links.reached.get(self._worker.plan.group)
-        if self._is_busy or not self._worker.is_idle or link is None or not link.is_open:
+        if self._is_busy or not self._worker.is_idle or link is None or not link.is_open or link.is_stale:
             return False
         self._is_busy = True
         return True

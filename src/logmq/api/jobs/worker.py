@@ -214,8 +214,9 @@ class JobWorker:
         while not stop.done():
             began_s = self._loop.time()
             poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
+            attempt_s = retry.attempt_s if wait_s is None and self._has_connected else retry.attempt_in_time_s
             try:
-                taken = await self._take_once(self.take_request(topics, count, poll_s), retry.attempt_s + poll_s, stop)
+                taken = await self._take_once(self.take_request(topics, count, poll_s), attempt_s + poll_s, stop)
             except LogMQError as error:
                 pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
@@ -245,6 +246,8 @@ class JobWorker:
     ) -> JobsResponse:
         """Make one attempt. If its answer is lost, the next take has the broker return the jobs that were in it."""
         request = JobsRequest(self.plan.group, acks, take, keeps_locks=True)
+        if not self.held:  # or the broker may keep locks for these connections
+            self.links.close_stale()
         try:
             response = await self.links.ask(request, timeout_s, stop)
         except BaseException as error:

@@ -54,13 +54,17 @@ class Workers:
         with suppress(ClientClosed):
             thread.call_soon(partial(_keep, thread, worker, lock_s))
 
+    def end_lock_thread(self) -> None:
+        """End the thread that renews locks, if there is one. This needs no event loop."""
+        if self._lock_thread is not None:
+            self._lock_thread.close(flush=False)
+
     async def close(self, *, is_hurried: bool) -> None:
         """Close all workers, which gives up their jobs."""
         try:
             await asyncio.gather(*[worker.close(is_hurried=is_hurried) for worker in list(self._open)])
         finally:
-            if self._lock_thread is not None:
-                self._lock_thread.close(flush=False)
+            self.end_lock_thread()
             await self._locks.close()
             for links in [*self._open.values(), *self._spare]:
                 links.close()

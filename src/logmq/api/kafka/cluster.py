@@ -14,9 +14,9 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from logmq.api.kafka.link import Links, connection_lost
+from logmq.api.kafka.link import Links, connection_lost, discard_links
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
-from logmq.api.kafka.retry import Retry, is_transient
+from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
 from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
@@ -62,8 +62,8 @@ class ClusterClient:
     def __init__(self, seeds: Sequence[Address], timeout_s: float, connect: ConnectTimeout | None = None) -> None:
         self.timeout_s = timeout_s
         self.watchdog = Watchdog(self._waits_in_vain)
-        self.links = Links(self.watchdog)
-        """For requests that the broker answers without waiting for new messages."""
+        self.links = Links(self.watchdog, patience_s=full_attempt_s(timeout_s))
+        """For requests that the broker answers without waiting for new messages. All calls share these."""
         self._inquiries = Links(self.watchdog)
         """For asking about silent brokers, which must not wait behind other requests."""
         self._failed_inquiry_s: dict[Address, float] = {}
@@ -94,6 +94,12 @@ class ClusterClient:
         self._inquiries.close()
         while self._idle_http:
             await self._idle_http.pop()[1].close()
+
+    def discard(self) -> None:
+        """Close all connections, also those of feeds and workers, after the event loop has been closed."""
+        discard_links(self.watchdog)
+        for _, link in self._idle_http:
+            link.discard()
 
     async def layout(self, topic: str, timeout_s: float, *, create: bool = False) -> Layout:
         """A topic's partitions. With `create`, the broker creates a missing one if it may. Raises: UnknownTopic."""

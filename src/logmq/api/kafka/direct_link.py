@@ -3,6 +3,9 @@
 Handing a call to the client's thread and being woken by it costs more than all the rest of the call. So a caller that
 has the client to itself makes the first attempt on its own thread. Everything else is left to the event loop: finding
 the broker, callers that arrive meanwhile, and whatever follows a failure.
+
+Firewalls and proxies silently forget idle connections, and either of the two can be idle while the client is not. So a
+direct link that was idle is replaced, and one that does all the work keeps the event loop's connection alive.
 """
 
 from __future__ import annotations
@@ -43,6 +46,10 @@ from logmq.limits import KIB
 
 REST_S = 5.0
 """For how long calls are left to the event loop after a failure."""
+_IDLE_S = 3.0
+"""For how long one of the two connections may be idle before it is replaced or kept alive."""
+_CALLS_AFTER_IDLE = 8
+"""Calls that are left to the event loop after that, since a new connection does not pay off for fewer."""
 _RECEIVE_SIZE = 64 * KIB
 _CLIENT_ID = CLIENT_ID.encode()
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -54,15 +61,18 @@ class DirectLink:
     The socket is closed when the object is dropped, so that no thread closes a descriptor that another one is using.
     """
 
+    _socket: socket.socket | None = None  # `__del__` also runs after an interrupted `__init__`
+
     def __init__(self, twin: KafkaLink, watchdog: Watchdog, loop: asyncio.AbstractEventLoop) -> None:
         self.twin = twin
         self.address, self._peer = twin.address, twin.peer
         self._watchdog = watchdog
         self._loop = loop
-        self._socket: socket.socket | None = None
         self._poll = select.poll()
         self._sent_count = 0
         self._end_reason = ""
+        self.used_s = monotonic()
+        self.calls_to_skip = 0
         self.is_busy = False
         """Whether a response is outstanding. It stays so after an interruption."""
 
@@ -97,10 +107,13 @@ class DirectLink:
         self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None = None
     ) -> bytes:
         """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost."""
-        connection = self._socket or self._connect(min(timeout_s, SUSPICION_S))
+        connection = self.connected(timeout_s)
         self.is_busy, correlation = True, self._sent_count & 0x7FFFFFFF
         self._sent_count += 1
         wait = Wait(self.address, monotonic(), timeout_s, self.end, partition)
+        if wait.since_s > self.twin.used_s + _IDLE_S:
+            self.twin.used_s = wait.since_s
+            self._on_loop(partial(self.twin.keep_alive, timeout_s))
         try:
             self._write(connection, framed(key, version, correlation, _CLIENT_ID, body), wait)
             response = self._read(connection, correlation, wait)
@@ -113,6 +126,10 @@ class DirectLink:
             raise connection_lost(self.address, self._end_reason) from None
         self.is_busy = False
         return response
+
+    def connected(self, timeout_s: float) -> socket.socket:
+        """The socket, which the first call opens. Raises: CannotConnect."""
+        return self._socket or self._connect(min(timeout_s, SUSPICION_S))
 
     def _connect(self, timeout_s: float) -> socket.socket:
         address = self.address
@@ -200,27 +217,50 @@ class DirectLinks:
         self.release = self._turn.release
         """End the turn that `acquire` has begun."""
 
-    def acquire(self, twin: KafkaLink | None) -> DirectLink | None:
-        """The link to the broker that the event loop has reached on `twin`; None if the loop has to make the call."""
-        if twin is None or not twin.is_open or monotonic() < self._resting_until_s:
+    def acquire(self, twin: KafkaLink | None, *, keeps_locks: bool = False) -> DirectLink | None:
+        """The link to the broker that the event loop has reached on `twin`; None if the loop has to make the call.
+
+        With `keeps_locks`, an idle link stays open, because the broker may keep the locks of jobs for it.
+        """
+        if twin is None or not twin.is_open or twin.is_stale or monotonic() < self._resting_until_s:
             return None
         if os.getpid() != self._process or asyncio._get_running_loop() is self._loop or not self._turn.acquire(False):
             return None
-        is_usable = False
+        link = None
         try:
-            if (link := self._links.get(twin.address)) is None:
-                link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
-            link.twin = twin
-            if not (is_usable := link.is_usable()):
-                self.rest()
+            link = self._usable_link(twin, keeps_locks)
         finally:
-            if not is_usable:  # also after an interruption
+            if link is None:  # also after an interruption
                 self.release()
-        return link if is_usable else None
+        return link
+
+    def _usable_link(self, twin: KafkaLink, keeps_locks: bool) -> DirectLink | None:
+        now_s = monotonic()
+        if (link := self._links.get(twin.address)) is None:
+            link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
+        elif now_s > link.used_s + _IDLE_S:
+            if keeps_locks:
+                return None
+            link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)
+            link.calls_to_skip = _CALLS_AFTER_IDLE
+        link.twin = twin
+        link.used_s = now_s
+
+        if link.calls_to_skip:
+            link.calls_to_skip -= 1
+            return None
+        if not link.is_usable():
+            self.rest()
+            return None
+        return link
+
+    def pause(self) -> None:
+        """Leave all calls to the event loop for a while."""
+        self._resting_until_s = max(self._resting_until_s, monotonic() + REST_S)
 
     def rest(self) -> None:
-        """After a failure: close the links, and leave all calls to the event loop for a while."""
-        self._resting_until_s = monotonic() + REST_S
+        """After a failure: close the links, and `pause`."""
+        self.pause()
         self.close()
 
     def close(self, *, lets_finish: bool = False) -> None:

@@ -68,7 +68,10 @@ class JobLinks:
             data = link.exchange(_key_of(request), 0, _ENCODER.encode(request), self.attempt_s)
             return self._checked(_decoded(data, link.address), request.group, link.address)
         except BaseException:
-            self.direct.rest()
+            if link.is_usable():  # after a refusal, the broker goes on keeping the locks of the worker's other jobs
+                self.direct.pause()
+            else:
+                self.direct.rest()
             self._forget_coordinator(request.group)
             raise
 
@@ -84,6 +87,14 @@ class JobLinks:
             self._busy.pop().close()
         while self._idle:
             for link in self._idle.popitem()[1]:
+                link.close()
+
+    def close_stale(self) -> None:
+        """Close the connections that have been idle for too long to be used again."""
+        for idle in self._idle.values():
+            while idle and idle[0].is_stale:  # the least recently used come first
+                link = idle.pop(0)
+                self.loss_count += not link.is_open
                 link.close()
 
     async def _ask(

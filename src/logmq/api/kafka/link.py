@@ -23,7 +23,7 @@ from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
 from logmq.api.kafka.watchdog import Wait, Watchdog
 from logmq.client.address import Address, Login
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
-from logmq.client.link import reached
+from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
 from logmq.clock import monotonic
 
 CLIENT_ID = "logmq-python"
@@ -32,6 +32,7 @@ RESPONSE_HEAD = struct.Struct(">ii")
 SIZE_SIZE = 4
 SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
 """Key, version and body of the one request that has no flexible version."""
+_API_VERSIONS = (18, 0, b"")
 _CONNECT_TIMEOUT_S = 10.0
 _FINAL_REFUSALS = (b"ERR WRON", b"ERR TLS_")
 """WRONG_PROTOCOL and TLS_REQUIRED, as far as they fit into the head of a response."""
@@ -85,9 +86,24 @@ class KafkaLink(asyncio.Protocol):
         self._sent_count = 0
         self.peer: tuple[Any, ...] = ()
         """The socket address that the broker's name was resolved to."""
+        self.used_s = monotonic()
+        """When the last request was sent."""
+        self.patience_s = 0.0
+        """A request with a shorter timeout fails alone, and the connection waits this long for its answer."""
         self.is_open = True
         self.has_answered = False
         """Whether the broker has answered any request, if only by refusing the connection."""
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether it has been idle for too long to be relied on. For any thread."""
+        return not self._waiting and monotonic() > self.used_s + IDLE_MAX_S
+
+    def keep_alive(self, timeout_s: float) -> None:
+        """Send a request that has no effect, unless another is under way."""
+        if not self._waiting:
+            with suppress(ConnectionLost):
+                self.exchange(*_API_VERSIONS, timeout_s).cancel()
 
     async def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
         """The response to a request. Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation."""
@@ -110,8 +126,15 @@ class KafkaLink(asyncio.Protocol):
     def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> asyncio.Future[bytes]:
         """Send an encoded request. Cancelling the future drops its response. Raises: as `ask`."""
         response: asyncio.Future[bytes] = self._loop.create_future()
-        self.post(key, version, body, timeout_s, None, response)
+        self.post(key, version, body, max(timeout_s, self.patience_s), None, response)
+        if timeout_s < self.patience_s:
+            timer = self._loop.call_later(timeout_s, self._time_out, response, timeout_s)
+            response.add_done_callback(lambda _: timer.cancel())
         return response
+
+    def _time_out(self, response: asyncio.Future[bytes], timeout_s: float) -> None:
+        if not response.done():
+            response.set_exception(connection_lost(self.address, f"no answer within {timeout_s:.3g} s"))
 
     def post(
         self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None, to: Receiver
@@ -121,7 +144,8 @@ class KafkaLink(asyncio.Protocol):
             raise ConnectionLost(f"the connection to {self.address} is lost")
         self._transport.write(framed(key, version, self._sent_count & 0x7FFFFFFF, self._client_id, body))
         self._sent_count += 1
-        wait = Wait(self.address, monotonic(), timeout_s, self._lose, partition)
+        self.used_s = monotonic()
+        wait = Wait(self.address, self.used_s, timeout_s, self._lose, partition)
         self._waiting.append((to, wait))
         self._watchdog.watch(wait)
 
@@ -190,6 +214,14 @@ def release_after_fork(link: object, descriptor: int) -> None:
     _SOCKETS[link] = descriptor, os.fstat(descriptor)
 
 
+def discard_links(watchdog: Watchdog) -> None:
+    """Close all connections of the session with this watchdog, after its event loop has been closed."""
+    for reference in _SOCKETS.keyrefs():  # a copy, since other threads may be connecting
+        link = reference()
+        if isinstance(link, KafkaLink) and link._watchdog is watchdog and link._transport is not None:
+            close_without_loop(link._transport)
+
+
 def _release_sockets() -> None:
     """Keep a forked child from holding its parent's connections open, and with them the locks of its jobs.
 
@@ -226,18 +258,19 @@ async def open_link(address: Address, client_id: str, timeout_s: float, watchdog
 
 
 class Links:
-    """One connection to each broker, opened when it is needed."""
+    """One connection to each broker, opened when it is needed. `patience_s` is that of `KafkaLink`."""
 
-    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID) -> None:
+    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID, patience_s: float = 0.0) -> None:
+        self._patience_s = patience_s
         self._watchdog = watchdog
         self._client_id = client_id
         self._open: dict[Address, KafkaLink] = {}
         self._opening: dict[Address, asyncio.Lock] = {}
 
     def open(self, address: Address | None) -> KafkaLink | None:
-        """The connection to a broker, if it is open. For any thread."""
+        """The connection to a broker, if it is open and not stale. For any thread."""
         link = None if address is None else self._open.get(address)
-        return link if link is not None and link.is_open else None
+        return link if link is not None and link.is_open and not link.is_stale else None
 
     async def to(self, address: Address, timeout_s: float) -> KafkaLink:
         """The connection to a broker. Raises: as `open_link`."""
@@ -246,7 +279,10 @@ class Links:
         try:
             async with asyncio.timeout(timeout_s), self._opening.setdefault(address, asyncio.Lock()):
                 if (link := self.open(address)) is None:
+                    if address in self._open:
+                        self._open.pop(address).close()
                     link = self._open[address] = await open_link(address, self._client_id, timeout_s, self._watchdog)
+                    link.patience_s = self._patience_s
                 return link
         except TimeoutError:
             raise ConnectionLost(f"{address} did not answer within {timeout_s:.3g} s") from None

@@ -84,8 +84,13 @@ class Retry:
 
     @property
     def attempt_s(self) -> float:
-        """How long the next attempt may wait for an answer."""
-        return max(ATTEMPT_MIN_S, min(self.left_s, full_attempt_s(self._timeout_s)))
+        """How long an attempt of background work may wait for an answer, however long the work has been failing."""
+        return full_attempt_s(self._timeout_s)
+
+    @property
+    def attempt_in_time_s(self) -> float:
+        """How long the next attempt of a call that ends at the deadline may wait for an answer."""
+        return max(ATTEMPT_MIN_S, min(self.left_s, self.attempt_s))
 
     def failed(self, error: LogMQError) -> float:
         """Note a transient failure; returns how long to pause."""
@@ -122,7 +127,7 @@ class Retry:
         """Repeat `attempt`, which takes its timeout in seconds, until it succeeds. Raises: TimedOut, final errors."""
         while True:
             try:
-                return await attempt(self.attempt_s)
+                return await attempt(self.attempt_in_time_s)
             except LogMQError as error:
                 if isinstance(error, TimedOut) or not is_transient(error):
                     raise

@@ -7,6 +7,9 @@ sequence number, by which the broker recognises it (KIP-98).
 Calls with different deadlines share these queues. So attempts go on for as long as a queue has messages, and a timer
 removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
 last moved. The messages of an interrupted call are removed in the same way.
+
+A blocking caller may send a partition's one batch in flight itself (direct.py). Other messages wait behind it as usual.
+If that attempt fails, is interrupted or keeps them waiting, the sender takes it over as if it had been its own.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from functools import partial
 from itertools import accumulate, filterfalse, groupby
 from math import inf
 from operator import attrgetter
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, encode_batch
@@ -29,6 +32,8 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
 from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
+from logmq.api.sending.calls import AwaitedSend, DirectAttempt
+from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.api.tasks import Tasks
 from logmq.client.address import Address
@@ -45,7 +50,8 @@ _BATCH_COUNT_MAX = 8_000
 _REQUEST_SIZE_MAX = 8 * MIB
 _REQUEST_LIMIT = 100 * MIB
 """By default a broker closes the connection at a larger request, without an answer."""
-SEQUENCE_MASK = 0x7FFFFFFF
+_TAKE_OVER_S = 0.25
+"""How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
@@ -67,24 +73,6 @@ class SendListener(Protocol):
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """These messages were not stored; with OutcomeUnknown they may have been."""
-
-
-class FailedAttempt(NamedTuple):
-    """An attempt at one message that was made elsewhere. Without a `producer`, it did not get as far as sending it."""
-
-    route: Route
-    partition: int
-    began_s: float
-    outcome: ProduceResult | LogMQError
-    producer: ClientProducer | None = None
-    sequence: int = 0
-
-    @property
-    def is_in_doubt(self) -> bool:
-        """Whether the broker may have stored the message."""
-        outcome = self.outcome
-        error = refusal(outcome.code, "", outcome.reason) if isinstance(outcome, ProduceResult) else outcome
-        return self.producer is not None and is_in_doubt(error)
 
 
 class _Nobody:
@@ -116,8 +104,7 @@ class _Lane:
         self.retry: Retry | None = None
         self.count_max = _BATCH_COUNT_MAX
         """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
-        self.producer: ClientProducer | None = None
-        self.sequence = 0
+        self.numbering = Numbering()
         self._encoded = b""
 
     def __str__(self) -> str:
@@ -126,15 +113,20 @@ class _Lane:
     def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
         """The batch to send: the last one again, or the next from the queue."""
         if not self.batch:
-            if producer != self.producer:
-                self.producer, self.sequence = producer, 0
+            numbering = self.numbering
+            if numbering.producer is not None and not transactional:
+                producer = numbering.producer  # with the epoch that this partition has reached
+            elif numbering.producer != producer:
+                numbering.restart(producer)
             bodies, count = list(map(_BODY, self.queue[: self.count_max])), 1
             if len(bodies) > 1:
                 count = max(1, bisect_right(list(accumulate(map(len, bodies))), size_max))
             self.batch = self.queue[:count]
             del self.queue[:count]
             times = list(map(_TIME, self.batch))
-            self._encoded = encode_batch(bodies[:count], times, producer, self.sequence, transactional=transactional)
+            self._encoded = encode_batch(
+                bodies[:count], times, producer, numbering.sequence, transactional=transactional
+            )
         return self._encoded
 
     def take(self) -> list[Outgoing]:
@@ -192,6 +184,8 @@ class Sender:
         self._lanes: dict[tuple[str, int], _Lane] = {}
         self._timer: asyncio.Handle | None = None
         self._busy: set[_Lane] = set()
+        self._blocked: dict[_Lane, asyncio.Handle] = {}
+        """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
         self._new_topics: list[str] = []
         self._ready: list[_Lane] = []
         """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
@@ -221,24 +215,6 @@ class Sender:
             self._new_topics.append(topic)
             self._flush_soon()
 
-    def resume(self, message: Outgoing, attempt: FailedAttempt) -> None:
-        """Continue after a failed attempt, with its producer id and its deadline. The sender must be new."""
-        lane = self._lanes[attempt.route.topic, attempt.partition] = _Lane(attempt.route, attempt.partition)
-        retry = lane.retry = self._cluster.retry(f"send to {lane}")
-        retry.began_s = message.owner.waiting_since_s = retry.began_s - (monotonic() - attempt.began_s)
-        retry.in_doubt = attempt.is_in_doubt
-        lane.queue.append(message)
-        self._busy.add(lane)
-        self._set_timer(retry.left_s)
-        if attempt.producer is not None:
-            self.producer = lane.producer = attempt.producer
-            lane.sequence = attempt.sequence
-            lane.seal(attempt.producer, _BATCH_SIZE_MAX, transactional=False)
-        if isinstance(attempt.outcome, ProduceResult):
-            self._answered([lane], {lane: attempt.outcome})
-        else:
-            self._attempted([lane], {lane: attempt.outcome})
-
     def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []
@@ -256,6 +232,8 @@ class Sender:
         """Fail what is still under way."""
         self._is_closed = True
         self._ready.clear()
+        while self._blocked:
+            self._blocked.popitem()[1].cancel()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -274,6 +252,97 @@ class Sender:
                 resume()
 
         self._tasks.start(work).add_done_callback(ended)
+
+    # -- direct attempts -----------------------------------------------------------------------------------------------
+
+    def lend(self, attempt: DirectAttempt, partition: int) -> Numbering | None:
+        """Claim a partition's numbering for an attempt; None if the sender is needed. For one thread at a time."""
+        lane = self._lanes.get((attempt.topic, partition))
+        if lane is None or lane in self._busy:
+            return None
+        numbering = lane.numbering
+        attempt.partition = partition
+        if numbering.claim(attempt) is not attempt:
+            return None
+        if numbering.producer is None:
+            self.give_back(attempt, numbering)
+            return None
+        return numbering
+
+    def give_back(self, attempt: DirectAttempt, numbering: Numbering) -> None:
+        """Release what `lend` has claimed, and let the messages behind the attempt go on. For any thread."""
+        numbering.release()
+        if self._busy and (lane := self._lane_of(attempt)) in self._busy:
+            with suppress(RuntimeError):  # the client has been closed
+                self._loop.call_soon_threadsafe(self._unblock, lane)
+
+    def take_over(self, attempt: DirectAttempt) -> None:
+        """Go on with an attempt that holds its numbering, with the same sequence number and deadline.
+
+        The outcome goes to `attempt.awaited`.
+        """
+        lane = self._lane_of(attempt)
+        lent = lane.numbering
+        if lent.user is not attempt or lent.producer is None or self._is_closed:
+            self._unblock(lane)
+            return
+        if lane in self._blocked:
+            self._blocked.pop(lane).cancel()
+        elif lane in self._ready:
+            self._ready.remove(lane)
+        self._busy.add(lane)
+
+        # The attempt's thread may still be running. It sets `attempt.sequence` before it advances the numbering, so
+        # they are read in the opposite order. And it keeps the old numbering, where it can do no harm.
+        numbering = Numbering(lent.producer, lent.sequence)
+        if attempt.sequence is not None:
+            numbering.sequence = attempt.sequence
+        numbering.claim(self)
+        lane.numbering = numbering
+
+        retry = lane.retry = self._cluster.retry(f"send to {lane}")
+        retry.began_s -= monotonic() - attempt.began_s
+        retry.in_doubt = attempt.is_in_doubt
+        awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
+        awaited.waiting_since_s = retry.began_s
+        awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
+        lane.queue.insert(0, attempt.message)
+        lane.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
+
+        if (failure := attempt.failure) is None:
+            self._schedule(lane)
+        elif isinstance(failure, ProduceResult):
+            self._answered([lane], {lane: failure})
+        else:
+            self._attempted([lane], {lane: failure})
+        self._loop.call_soon(self._expire)  # which sets the timer
+
+    def abandon(self, attempt: DirectAttempt) -> None:
+        """End an attempt whose caller was interrupted.
+
+        If it was in flight, it is repeated once on the shared connection. That puts it ahead of later transactions too,
+        which have other producer ids.
+        """
+        lane = self._lane_of(attempt)
+        if attempt.sequence is None and lane.numbering.user is attempt:  # it was never sent
+            lane.numbering.release()
+        self.take_over(attempt)
+        if attempt.awaited is not None:
+            attempt.awaited.is_withdrawn = True
+            self.drop_withdrawn()
+
+    def _lane_of(self, attempt: DirectAttempt) -> _Lane:
+        assert attempt.partition is not None
+        return self._lanes[attempt.topic, attempt.partition]
+
+    def _block(self, lane: _Lane, attempt: DirectAttempt) -> None:
+        wait_s = 0 if attempt.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
+        self._blocked[lane] = self._loop.call_later(wait_s, self.take_over, attempt)
+
+    def _unblock(self, lane: _Lane) -> None:
+        if (timer := self._blocked.pop(lane, None)) is not None:
+            timer.cancel()
+            self._schedule(lane)
 
     # -- deadlines -----------------------------------------------------------------------------------------------------
 
@@ -337,7 +406,7 @@ class Sender:
             return
         route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
         if route.can_place(self._unrouted[topic]) and not self._held_by:
-            self._enqueue(route, self._take_unrouted(topic))
+            self._enqueue(route)
         else:
             self._routing.setdefault(topic, self._cluster.retry(f"send to {topic}"))
             self._start(self._route_later(route), partial(self._route, topic))
@@ -351,7 +420,7 @@ class Sender:
         except Exception as error:
             _fail(self._take_unrouted(route.topic), error)
         else:
-            self._enqueue(route, self._take_unrouted(route.topic))
+            self._enqueue(route)
 
     async def _look_up(self, route: Route) -> None:
         """Refresh a route, unless its messages expire first. Raises: errors that retrying cannot cure."""
@@ -371,8 +440,9 @@ class Sender:
         self._routing.pop(topic, None)
         return self._unrouted.pop(topic)
 
-    def _enqueue(self, route: Route, messages: list[Outgoing]) -> None:
-        if not messages:
+    def _enqueue(self, route: Route) -> None:
+        if not (messages := self._unrouted[route.topic]):
+            self._take_unrouted(route.topic)
             return
         misplaced = []
         for partition, placed in route.place(messages).items():
@@ -384,6 +454,7 @@ class Sender:
             lane.queue += placed
             if lane not in self._busy:
                 self._schedule(lane)
+        self._take_unrouted(route.topic)  # only now, or another thread could find the sender idle in between
         for placed, error in misplaced:  # last, so that their owners can withdraw the others
             _fail(placed, error)
 
@@ -392,6 +463,8 @@ class Sender:
         for lane in lanes:
             if not (lane.queue or lane.batch):
                 lane.retry = None
+                if lane.numbering.user is self:
+                    lane.numbering.release()
                 self._busy.discard(lane)
                 continue
             lane.retry = lane.retry or self._cluster.retry(f"send to {lane}")
@@ -411,7 +484,10 @@ class Sender:
         self._is_flush_due = False
         by_leader: dict[Address | None, list[_Lane]] = {}
         for lane in _emptied(self._ready):
-            by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
+            if isinstance(user := lane.numbering.claim(self), DirectAttempt):
+                self._block(lane, user)
+            else:
+                by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
         for leader, lanes in by_leader.items():
             if self.producer is not None and (link := self._cluster.links.open(leader)) is not None:
                 self._post(link, self.producer, lanes)
@@ -524,9 +600,11 @@ class Sender:
         _fail(batch, OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
 
     def _retire(self, lane: _Lane) -> None:
-        """Stop using the lane's producer id for new batches, since its next sequence number is not known."""
-        if self.producer == lane.producer and not self._transactional_id:
-            self.producer = None
+        """Give up the lane's sequence numbers. Once its next batch is stored, the broker refuses all earlier ones."""
+        if not self._transactional_id:
+            lane.numbering.bump_epoch()
+            if lane.numbering.producer is None:
+                self.producer = None
 
     async def _refresh(self, lanes: list[_Lane], pause_s: float) -> None:
         """After a pause, look for new leaders and try again."""
@@ -538,6 +616,12 @@ class Sender:
             if lane.partition >= lane.route.partition_count:  # the topic was created again with fewer
                 self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
             self._schedule(lane)
+
+
+def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:
+    """Keep asyncio from logging an error that nobody has asked for."""
+    if not awaited.cancelled():
+        awaited.exception()
 
 
 def _retry_of(lane: _Lane) -> Retry:
@@ -562,7 +646,7 @@ def _removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> li
 
 def _report_stored(lane: _Lane, answer: ProduceResult) -> None:
     batch, lane.retry = lane.take(), None
-    lane.sequence = (lane.sequence + len(batch)) & SEQUENCE_MASK
+    lane.numbering.advance(len(batch))
     lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
     offset = answer.first_offset
     for owner, run in groupby(batch, _OWNER):

@@ -13,12 +13,16 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import Any, Protocol, TypeVar
 
+from logmq.api.arguments.values import Outgoing
+from logmq.api.record import Receipt
+from logmq.api.sending.calls import DirectAttempt
 from logmq.api.session.process import close_with_child
 from logmq.api.session.session import ClientSession
-from logmq.client.errors import ClientClosed
+from logmq.client.errors import ClientClosed, OutcomeUnknown
 from logmq.log_relay import relayed_logging
 from logmq.loops import new_loop
 from logmq.threads import gevent_monkey, refuse_eventlet, unpatched
@@ -104,6 +108,7 @@ class SessionThread:
             self.call_soon(begin)
             self._wait(done)
         except BaseException:
+            self.session.pause_direct_sends()
             try:
                 self.call_soon(lambda: tasks[0].cancel() if tasks else work.close())
             except ClientClosed:
@@ -113,6 +118,29 @@ class SessionThread:
         if tasks[0].cancelled():
             raise self._closed()
         return tasks[0].result()
+
+    def send(self, topic: str, message: Outgoing) -> Receipt:
+        """Send one message, on this thread if possible; returns its place once it is durable."""
+        attempt = DirectAttempt(topic, message)
+        try:
+            if (receipt := self.session.send_directly(attempt)) is not None:
+                return receipt
+            if attempt.failure is not None:
+                return self._resume(attempt)
+        except BaseException:
+            if attempt.partition is not None:
+                with suppress(ClientClosed):
+                    self.call_soon(partial(self.session.abandon, attempt))
+            raise
+        return self.call(self.session.send(topic, message))
+
+    def _resume(self, attempt: DirectAttempt) -> Receipt:
+        try:
+            return self.call(self.session.resume(attempt))
+        except ClientClosed:
+            if attempt.is_in_doubt or attempt.awaited is not None:
+                raise OutcomeUnknown("the client was closed before the broker answered") from None
+            raise
 
     def call_soon(self, work: Callable[[], object]) -> None:
         """Let the loop run `work`, and do not wait. Raises: ClientClosed."""

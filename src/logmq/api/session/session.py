@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from operator import call
@@ -15,9 +15,10 @@ from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.buffer import SendBuffer
+from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.direct import DirectSender
 from logmq.api.sending.routing import Route
-from logmq.api.sending.sender import FailedAttempt, Sender
+from logmq.api.sending.sender import Sender
 from logmq.api.sending.transactions import TransactionRunner
 from logmq.api.tasks import Tasks, watch_for_ctrl_c
 from logmq.arguments import checked
@@ -27,21 +28,6 @@ from logmq.client.errors import ClientClosed, PartitionLost
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.jobs.workers import Workers
-
-
-class _Awaited(asyncio.Future[Receipt]):
-    """The `SendListener` of a single message."""
-
-    waiting_since_s = 0.0
-    is_withdrawn = False
-
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        if not self.done():
-            self.set_result(Receipt(partition, first_offset))
-
-    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        if not self.done():
-            self.set_exception(error)
 
 
 class ClientSession:
@@ -63,9 +49,8 @@ class ClientSession:
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
         self._new_sender = partial(Sender, self._cluster, self._routes, self._opening)
         self._sender = self._new_sender()
-        self._direct = DirectSender(self._cluster)
-        self._resuming: set[Sender] = set()
-        self._awaited: set[_Awaited] = set()
+        self._direct = DirectSender(self._cluster, self._sender)
+        self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
@@ -86,41 +71,48 @@ class ClientSession:
 
         return Workers(self._cluster, self._new_session, self.is_ctrl_c)
 
-    def send_directly(self, topic: str, message: Outgoing) -> Receipt | FailedAttempt | None:
-        """Make one attempt on the caller's thread, and block. None if `send` is needed, as behind other messages."""
-        route = self._routes.get(topic)
-        if route is None or not self._sender.is_idle or self._opening or self._resuming:
+    def send_directly(self, attempt: DirectAttempt) -> Receipt | None:
+        """Make one attempt on the caller's thread, and block. None if it fails, or if `send` is needed instead."""
+        route = self._routes.get(attempt.topic)
+        if route is None or self._opening:
             return None
-        return self._direct.send(route, message)
+        return self._direct.send(route, attempt)
+
+    def pause_direct_sends(self) -> None:
+        """Keep the next sends from overtaking an interrupted call that the loop is still busy with. For any thread."""
+        self._direct.links.pause()
 
     def wait_for_direct_send(self) -> None:
         """Block until `close` would wait for the send that another thread is making. Not for the event loop."""
         self._direct.wait_for_other_thread()
 
-    async def resume(self, message: Outgoing, attempt: FailedAttempt) -> Receipt:
-        """Finish what `send_directly` has begun; returns the message's place once it is durable."""
-        sender, self._direct.call = self._new_sender(), None
-        self._resuming.add(sender)
-        try:
-            return await self._outcome(message, sender, partial(sender.resume, message, attempt))
-        finally:
-            self._resuming.discard(sender)
-            await sender.close()
+    async def resume(self, attempt: DirectAttempt) -> Receipt:
+        """Continue after `send_directly` has failed; returns the message's place once it is durable."""
+        self._direct.forget(attempt)
+        self._sender.take_over(attempt)
+        if attempt.awaited is None:
+            raise ClientClosed
+        return await self._outcome(attempt.awaited)
 
-    def send(self, topic: str, message: Outgoing) -> Coroutine[Any, Any, Receipt]:
+    def abandon(self, attempt: DirectAttempt) -> None:
+        """Clean up after the caller of `send_directly` was interrupted."""
+        self._direct.forget(attempt)
+        self._sender.abandon(attempt)
+
+    async def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message; returns its place once it is durable."""
-        return self._outcome(message, self._sender, partial(self._sender.submit, topic, [message]))
-
-    async def _outcome(self, message: Outgoing, sender: Sender, submit: Callable[[], None]) -> Receipt:
-        awaited = message.owner = _Awaited(loop=self._loop)
+        awaited = message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = self._loop.time()
-        submit()
+        self._sender.submit(topic, [message])
+        return await self._outcome(awaited)
+
+    async def _outcome(self, awaited: AwaitedSend) -> Receipt:
         self._awaited.add(awaited)
         try:
             return await awaited
         except asyncio.CancelledError:
             awaited.is_withdrawn = True
-            sender.drop_withdrawn()
+            self._sender.drop_withdrawn()
             raise
         finally:
             self._awaited.discard(awaited)
@@ -159,8 +151,7 @@ class ClientSession:
                 await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()
             self._direct.links.close(lets_finish=flush)
-            for sender in [self._sender, *self._resuming]:
-                await sender.close()
+            await self._sender.close()
             for feed in self._feeds:
                 if isinstance(feed, GroupFeed):
                     feed.abandon_transactions()
@@ -168,9 +159,18 @@ class ClientSession:
             await self._opening.cancel()
             await self._cluster.close()
 
+    def discard(self) -> None:
+        """Free the connections and the thread of a session whose event loop was closed without ending its tasks."""
+        self._cluster.discard()
+        if "workers" in vars(self):
+            self.workers.end_lock_thread()
+
 
 class ClientSessions:
-    """One session for each event loop that uses a client. A session ends with its loop at the latest."""
+    """One session for each event loop that uses a client.
+
+    A session ends with `asyncio.run`. A bare `loop.close()` tells nobody, so it is noticed when the next loop comes.
+    """
 
     def __init__(
         self, new_session: Callable[[], ClientSession], closed: Callable[[], ClientClosed] = ClientClosed
@@ -188,8 +188,11 @@ class ClientSessions:
             raise self._closed()
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
+            self._discard_closed_loops()
             session, closing = self._new_session(), loop.create_future()
             keeper = loop.create_task(self._keep(session, closing), name="logmq-client")
+            with suppress(AttributeError):  # it is still pending after `loop.close()`, which asyncio would log
+                keeper._log_destroy_pending = False  # type: ignore[attr-defined]
             keeper.add_done_callback(lambda _: self._by_loop.pop(loop))
             self._by_loop[loop] = session, closing, keeper
         return self._by_loop[loop][0]
@@ -206,9 +209,15 @@ class ClientSessions:
     def close_soon(self) -> None:
         """Close all sessions in the background. For any thread."""
         self.is_closed = True
+        self._discard_closed_loops()
         for loop, (_, closing, _) in list(self._by_loop.items()):
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(_resolve, closing, True)
+
+    def _discard_closed_loops(self) -> None:
+        for loop in list(self._by_loop):
+            if loop.is_closed() and (entry := self._by_loop.pop(loop, None)) is not None:
+                entry[0].discard()
 
     @staticmethod
     async def _keep(session: ClientSession, closing: asyncio.Future[bool]) -> None:

@@ -1,0 +1,58 @@
+"""The state of a call of `send`: on the event loop, and on the caller's own thread."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from logmq.api.arguments.values import Outgoing
+from logmq.api.kafka.produce import ProduceResult
+from logmq.api.kafka.requests import refusal
+from logmq.api.kafka.retry import is_in_doubt
+from logmq.api.record import Receipt
+from logmq.errors import LogMQError
+
+
+class AwaitedSend(asyncio.Future[Receipt]):
+    """The `SendListener` of a single message."""
+
+    waiting_since_s = 0.0
+    is_withdrawn = False
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        """See `SendListener.stored`."""
+        if not self.done():
+            self.set_result(Receipt(partition, first_offset))
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        """See `SendListener.failed`."""
+        if not self.done():
+            self.set_exception(error)
+
+
+class DirectAttempt(Struct, eq=False):
+    """An attempt at one message on its caller's thread. That thread notes each step before it takes it."""
+
+    topic: str
+    message: Outgoing
+    thread: int = 0
+    began_s: float = 0.0
+    partition: int | None = None
+    """Set before the partition's `Numbering` is claimed."""
+    sequence: int | None = None
+    """Set before the message is written to the connection."""
+    failure: ProduceResult | LogMQError | None = None
+    is_suspended: bool = False
+    """Whether a signal handler or a finalizer on the same thread waits for a later message."""
+    awaited: AwaitedSend | None = None
+    """Set by the event loop when it takes the message over."""
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether this attempt may have stored the message, or may still do so."""
+        failure = self.failure
+        if isinstance(failure, ProduceResult):
+            failure = refusal(failure.code, "", failure.reason)
+        return failure is None or is_in_doubt(failure)

@@ -103,5 +103,8 @@ def exit_if_damaged(outcome: Outcome, consequence: str) -> None:
     if findings := outcome.findings():
         for finding in findings:
             click.echo(finding)
-        click.echo(f"the backup is damaged: {consequence}", err=True)
+        cause = "the backup is damaged"
+        if outcome.has_expired and not outcome.problems:
+            cause = "this point expired while it was read (choose a later time, or raise backup_retention_ms)"
+        click.echo(f"{cause}: {consequence}", err=True)
         raise SystemExit(ExitCode.REFUSED)

@@ -9,7 +9,7 @@ from logmq.model import TopicPartition
 from logmq.storage.local.backup import format
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError, BytesLost
-from logmq.storage.local.backup.restore import verify
+from logmq.storage.local.backup.restore import restore, verify
 from logmq.storage.objects.contract import ObjectMissing
 
 T = TopicPartition("t", 0)
@@ -214,3 +214,30 @@ async def test_a_log_is_restored_to_an_earlier_state_if_the_start_of_its_new_seg
     host, outcome = await site.restore()
     assert "may be restored as they were before" in outcome.problems[0]
     assert await host.read(T) == [b"".join(map(frame, range(28)))]
+
+
+async def expire_everything_so_far(site):
+    await site.host.topics.drop("t")
+    await site.ship("t", frame(9)[4:])
+    await site.wait(72 * 3600_000)
+
+
+async def test_a_slow_restore_moves_on_when_the_newest_point_expires(site):
+    await fill(site)
+    found = await find_point(site.bucket)
+    await expire_everything_so_far(site)
+    assert (await verify(site.bucket, found)).findings() == []
+    host = site.new_host()
+    assert (await restore(site.bucket, found, host.disk, host.path)).findings() == []
+    await host.start()
+    assert await host.read(T) == [frame(9)]
+
+
+async def test_a_chosen_point_that_expires_during_a_restore_is_reported_as_expired(site):
+    await fill(site)
+    found = await find_point(site.bucket, site.clock.ms)
+    await expire_everything_so_far(site)
+    host = site.new_host()
+    outcome = await restore(site.bucket, found, host.disk, host.path)
+    assert outcome.has_expired
+    assert outcome.findings() == ["t/0: offsets 0 to 499 are missing"]

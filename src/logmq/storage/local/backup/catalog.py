@@ -121,6 +121,14 @@ class Found(Struct, frozen=True):
     earliest_ms: int
     """The time of the oldest point in the backup."""
     problems: list[str]
+    is_newest: bool
+    """Whether the newest point was asked for, rather than a certain time."""
+
+
+async def has_expired(objects: Objects, point: Point) -> bool:
+    """Whether the backup no longer reaches back to a point. Its bytes are deleted only after that."""
+    states = await list_objects(objects, STATES)
+    return bool(states) and (states[0].generation, states[0].number) > (point.generation, point.number)
 
 
 async def find_point(objects: Objects, until_ms: int | None = None) -> Found | None:
@@ -175,7 +183,8 @@ class _Search:
         for state in reversed(early):
             if points := await self._read_points(state.name):
                 following = [one for one in changes if one.generation == state.generation and one.detail > state.number]
-                return Found(await self._follow(points[0], following), earliest_ms, self.problems)
+                point = await self._follow(points[0], following)
+                return Found(point, earliest_ms, self.problems, is_newest=self._until_ms is None)
         return None
 
     async def _read_points(self, name: str) -> list[Point]:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -25,7 +26,7 @@ from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THRE
 from logmq.model import INTERNAL_TOPICS, TopicPartition
 from logmq.records.codec import CODECS
 from logmq.storage.local import checkpoint
-from logmq.storage.local.backup.catalog import Found, StoredObject, list_objects, show_time
+from logmq.storage.local.backup.catalog import Found, StoredObject, find_point, has_expired, list_objects, show_time
 from logmq.storage.local.backup.download import Download, Hole
 from logmq.storage.local.backup.format import (
     HISTORY,
@@ -67,6 +68,8 @@ from logmq.threads import ThreadPool
 _FILLER = b"\x7f"
 """Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""
 _CHECK_DESCRIPTORS_MAX = 128
+_POINTS_TRIED_MAX = 5
+"""A restore that is slower than the broker's writes would never catch up."""
 _META_FILES = tuple(META + suffix for suffix in ("", "-wal", "-shm", "-journal"))
 _OTHER_FILES = (*_META_FILES, BACKUP, CHECKPOINT, CHECKPOINT_NEW, COMPACTED, COMPACTED_NEW, journal_name(1))
 """What a restore writes besides the segments."""
@@ -83,6 +86,8 @@ class Outcome(Struct, frozen=True):
     problems: list[str]
     """What is wrong with objects."""
     lost: list[DamagedRange]
+    has_expired: bool
+    """Whether bytes are missing because the point expired while it was read."""
 
     def findings(self) -> list[str]:
         """The problems, and a sentence for each lost range."""
@@ -105,28 +110,23 @@ async def restore(
 
     Durability: the directory is complete once this returns. Raises: BackupError, OSError, SyncFailed.
     """
-    point, logs = found.point, select(found.point, topics)
-    opened = OpenFiles(files, OPEN_FILES_MAX)
-    sizes = await asyncio.to_thread(_begin, files, opened, logs, path)
-    download = Download(objects, logs, opened, sizes)
-    await download.run(progress)
+    found, logs, opened, download, expired = await _fetch(objects, found, files, path, topics, progress)
+    point = found.point
     lost = await asyncio.to_thread(_complete_logs, opened, logs, download.holes())
     await _write_meta(path, point, {partition.topic for partition in logs} if topics else None)
     await asyncio.to_thread(_finish, files, point, logs, is_whole=not topics)
-    return Outcome(point, logs, _problems(found, download.damaged), lost)
+    return Outcome(point, logs, _problems(found, download.damaged), lost, expired)
 
 
 async def verify(objects: Objects, found: Found, progress: Progress = lambda size: None) -> Outcome:
     """Read all objects and check them, and find what a restore of this point would lack. Raises: BackupError."""
-    logs = select(found.point, ())
     with (
         TemporaryDirectory(prefix="logmq-verify-") as scratch,
         closing(Directory(Path(scratch), _CHECK_DESCRIPTORS_MAX, is_temporary=True)) as files,
     ):
-        opened = OpenFiles(files, OPEN_FILES_MAX)
-        await asyncio.to_thread(_begin, files, opened, logs, files.path)
-        download = Download(objects, logs, opened, {}, only_check=True)
-        await download.run(progress)
+        found, logs, opened, download, expired = await _fetch(
+            objects, found, files, files.path, (), progress, only_check=True
+        )
         lost = _complete_logs(opened, logs, download.holes(), has_records=False)
     for one in [*await list_objects(objects, STATES), *await list_objects(objects, HISTORY)]:
         try:
@@ -135,7 +135,44 @@ async def verify(objects: Objects, found: Found, progress: Progress = lambda siz
             continue  # it has just expired
         except ObjectDamaged:
             download.damaged.add(one.name)
-    return Outcome(found.point, logs, _problems(found, download.damaged), lost)
+    return Outcome(found.point, logs, _problems(found, download.damaged), lost, expired)
+
+
+class _Fetched(NamedTuple):
+    found: Found
+    logs: Mapping[TopicPartition, StoredLog]
+    opened: OpenFiles
+    download: Download
+    has_expired: bool
+
+
+async def _fetch(
+    objects: Objects,
+    found: Found,
+    files: Files,
+    path: Path,
+    topics: Collection[str],
+    progress: Progress,
+    *,
+    only_check: bool = False,
+) -> _Fetched:
+    """Steps 1 and 2. If the newest point expires meanwhile, continue with the one that is the newest by then."""
+    attempts_left = _POINTS_TRIED_MAX
+    while True:
+        logs = select(found.point, topics)
+        opened = OpenFiles(files, OPEN_FILES_MAX)
+        sizes = await asyncio.to_thread(_begin, files, opened, logs, path)
+        download = Download(objects, logs, opened, {} if only_check else sizes, only_check=only_check)
+        await download.run(progress)
+        attempts_left -= 1
+
+        expired = bool(download.holes()) and await has_expired(objects, found.point)
+        newer = None
+        if expired and found.is_newest and attempts_left:
+            newer = await find_point(objects)
+        if newer is None:
+            return _Fetched(found, logs, opened, download, expired)
+        found = newer
 
 
 def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, StoredLog]:

@@ -49,7 +49,7 @@ class ScramServer:
             self._take_final(text)
             self.proven = True
             return str(self._server.get_server_final()).encode()
-        except (ScramException, UnicodeDecodeError):
+        except (ScramException, ValueError):  # scramp 1.4 does not wrap the errors of base64
             return None
 
     def _take_final(self, text: str) -> None:
@@ -57,8 +57,8 @@ class ScramServer:
         server = self._server
         # librdkafka before 2.6.1, as in Debian's kcat, repeats its own random before both. The server's is included all
         # the same, and the proof is about what was said, so this proves as much. Kafka accepts it, too.
-        both = server.nonce
-        doubled = both.nonce.removesuffix(server.s_nonce.nonce) + both.nonce
+        both = server.nonce  # a string, or in later releases an object around one
+        doubled = str(both).removesuffix(str(server.s_nonce)) + str(both)
         if f",r={doubled}," in text:
             server.nonce = type(both)(doubled)
         server.set_client_final(text)

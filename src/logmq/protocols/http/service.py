@@ -12,7 +12,6 @@ from uvicorn.server import ServerState
 from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.limits import HTTP_SOCKET_MESSAGE_SIZE_MAX
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.connection.connection import HttpConnection
 from logmq.protocols.http.connection.websocket import SocketConnection
@@ -39,8 +38,6 @@ class HttpService:
             cast(Any, make_app(self._context)),
             http=HttpConnection,
             ws=SocketConnection,
-            ws_per_message_deflate=False,
-            ws_max_size=HTTP_SOCKET_MESSAGE_SIZE_MAX,
             lifespan="off",
             proxy_headers=False,
             server_header=False,

@@ -13,6 +13,7 @@ from uvicorn.server import ServerState
 
 from logmq.config import Config
 from logmq.protocols.http.connection.connection import HttpConnection
+from logmq.protocols.http.connection.websocket import SocketConnection
 
 SLOW_READER_TIMEOUT_S = Config().slow_reader_timeout_ms / 1000
 
@@ -43,7 +44,7 @@ class HttpConnectionSession:
         self.transport = HalfOpenTransport()
         self.state = ServerState()
         config = UvicornConfig(
-            cast(Any, app), ws="none", lifespan="off", log_config=None, access_log=False, server_header=False
+            cast(Any, app), ws=SocketConnection, lifespan="off", log_config=None, access_log=False, server_header=False
         )
         config.load()
         self.connection = HttpConnection(config, self.state, Config(), self.time.loop, self.time.now_ms, lambda _: None)

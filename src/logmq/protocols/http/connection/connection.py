@@ -13,10 +13,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from email.utils import formatdate
-from functools import partial
 from http import HTTPStatus
 from math import inf
 from typing import Any, cast
+from urllib.parse import unquote
 
 import httptools
 import msgspec
@@ -42,7 +42,7 @@ from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.heads import authority_of, check_head, has_body, without_upgrade
 from logmq.protocols.http.connection.output import EXTENSION, INPUT_ENDED, WAIT_LONGER, HttpOutput
 from logmq.protocols.http.connection.turns import Flow, Turn, answer, use_http_1_0
-from logmq.protocols.http.connection.websocket import UVICORN_LOG, SocketConnection
+from logmq.protocols.http.connection.websocket import LIBRARY_LOG, SocketConnection
 from logmq.protocols.http.problems import (
     MEDIA_TYPE,
     HeadTooLarge,
@@ -75,7 +75,9 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
     ) -> None:
         ClientConnection.__init__(self, config, loop, loop.time, on_lost)
         HttpToolsProtocol.__init__(self, uvicorn, state, {}, loop)
-        self.logger, self.access_log = UVICORN_LOG, False
+        self.logger, self.access_log = LIBRARY_LOG, False
+        self._application = self.app
+        self.app = self._answer  # what uvicorn runs for each request
         self._idle_timeout_s = HTTP_KEEP_ALIVE_S
         self._now_ms = now_ms
         self._certificate: str | None = None
@@ -111,6 +113,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self._unfed = b""
         if self._running is not None and not self._running.response_complete:
             self._disconnect(self._running)
+        self.app = None  # a reference cycle would keep the last request's body until a garbage collection
         HttpToolsProtocol.connection_lost(self, exc)
         super().connection_lost(exc)
 
@@ -201,7 +204,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         """See uvicorn. Trailers of a body are counted and dropped: they must not be taken for headers."""
         self._count(len(name) + len(value))
         if self._in_head:
-            super().on_header(name, value)
+            super().on_header(name, value.rstrip(b" \t"))  # older releases of uvicorn keep trailing spaces
             if len(self.headers) > HTTP_HEADER_COUNT_MAX:
                 raise HeadTooLarge(f"the request has more than {HTTP_HEADER_COUNT_MAX} headers; send fewer")
 
@@ -217,6 +220,10 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self._set_date()
         super().on_headers_complete()
         if not self.parser.should_upgrade():
+            if not self.pipeline:
+                self._running = self.cycle
+            if not self.parser.should_keep_alive():
+                self.cycle.keep_alive = False
             turn = Turn(self.transport, self._close)
             self.cycle.transport = cast(asyncio.Transport, turn)
             if self.scope["http_version"] == "1.0":
@@ -247,13 +254,38 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             return self._parse(head) and (not rest or self._parse(rest))
         if has_body(self.headers):
             self._refuse(MalformedRequest("a WebSocket handshake must not have a body"))
+        elif self.parser.get_method() != b"GET":
+            self._refuse(MalformedRequest("a WebSocket handshake must be a GET request"))
         elif not self._is_busy():
-            self._let_go()
-            self.handle_websocket_upgrade()
-            cast(SocketConnection, self.transport.get_protocol()).on_lost = self._on_lost
+            self._become_websocket()
         else:
             self._refuse(MalformedRequest("a WebSocket cannot begin before earlier requests are answered"))
         return False
+
+    def _become_websocket(self) -> None:
+        raw_path, _, query = self.url.partition(b"?")
+        scope = {
+            **self.scope,
+            "type": "websocket",
+            "scheme": "wss" if self.scheme == "https" else "ws",
+            "path": unquote(raw_path),
+            "raw_path": raw_path,
+            "query_string": query,
+            "extensions": {PEER: self._certificate},
+        }
+        del scope["method"]
+        connections = cast(set[asyncio.BaseProtocol], self.connections)
+
+        def on_lost(socket: asyncio.BaseProtocol) -> None:
+            connections.discard(socket)
+            self._on_lost(socket)
+
+        socket = SocketConnection(self._application, scope, self.loop, on_lost)
+        self._let_go()
+        connections.discard(self)
+        connections.add(socket)
+        self.transport.set_protocol(socket)
+        socket.connection_made(self.transport)
 
     def _count(self, size: int) -> None:
         self._called_back = True
@@ -263,13 +295,16 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
 
     # -- answering ---------------------------------------------------------------------------------------------------
 
-    def _start_asgi_task(self, cycle: RequestResponseCycle, app: Any) -> None:
-        self._running = cycle
-        super()._start_asgi_task(cycle, partial(self._answer, app, cycle))
+    def _start_queued_request(self) -> None:
+        self._running, app = self.pipeline.pop()
+        task = self.loop.create_task(self._running.run_asgi(app))
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
 
-    async def _answer(self, app: Any, cycle: RequestResponseCycle, *channel: Any) -> None:
+    async def _answer(self, *channel: Any) -> None:
+        assert self._running is not None
         self._task = asyncio.current_task()
-        await answer(app, cycle, *channel)
+        await answer(self._application, self._running, *channel)
 
     def _set_date(self) -> None:
         """Date every response (RFC 9110, 6.6.1)."""
@@ -283,7 +318,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self._busy_at = self._now()
         self.flow.resume_reading()
         if self.pipeline:
-            self._start_asgi_task(*self.pipeline.pop())
+            self._start_queued_request()
         if self._unfed and not self.pipeline:
             rest, self._unfed = self._unfed, b""
             self.flow.release()

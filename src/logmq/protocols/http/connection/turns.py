@@ -18,6 +18,8 @@ from logmq.errors import Unavailable
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.http.problems import answer_error
 
+_CLOSE = (b"connection", b"close")
+
 
 class Flow(FlowControl):
     """Lets uvicorn pause the connection, with a hold on reading that overrides its requests to resume."""
@@ -118,8 +120,11 @@ async def answer(app: Any, cycle: RequestResponseCycle, scope: Any, receive: Any
     async def send_announcing(message: Any) -> None:
         if cycle.more_body and not cycle.response_started:
             cycle.keep_alive = False
-        if message["type"] == "http.response.start" and scope["method"] != "HEAD":
-            turn.expect_body(message)
+        if message["type"] == "http.response.start":
+            if not cycle.keep_alive and _CLOSE not in message["headers"]:  # older releases of uvicorn omit it
+                message = {**message, "headers": [*message["headers"], _CLOSE]}
+            if scope["method"] != "HEAD":
+                turn.expect_body(message)
         await send(message)
 
     try:

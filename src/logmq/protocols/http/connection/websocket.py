@@ -1,71 +1,248 @@
-"""One WebSocket: uvicorn's protocol, with an output, and closed by its handler when the broker stops."""
+"""One WebSocket: connects the sans-I/O protocol of `websockets` to a transport and to the ASGI application.
+
+uvicorn's class for this is missing from its older releases, and lacks backpressure and pings in many later ones.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from typing import Any, cast
+from collections.abc import Callable, Iterable
+from http import HTTPStatus
+from typing import cast
 
-from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
+from starlette.types import ASGIApp, Message, Scope
+from websockets.datastructures import Headers
+from websockets.frames import CloseCode, Frame, Opcode
+from websockets.http11 import Request, Response
+from websockets.protocol import State
+from websockets.server import ServerProtocol
 
-from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S
+from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S, HTTP_SOCKET_MESSAGE_SIZE_MAX, HTTP_SOCKET_PING_INTERVAL_S
 from logmq.log_relay import logger
-from logmq.protocols.client_identity import principal_of
-from logmq.protocols.http.access.sessions import PEER
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
 
-UVICORN_LOG = logger("logmq.protocols.http.uvicorn")
-"""Used instead of uvicorn's own loggers, which belong to the program that the broker may run in."""
-UVICORN_LOG.setLevel(logging.WARNING)  # else a line or two for each WebSocket
+LIBRARY_LOG = logger("logmq.protocols.http.uvicorn")
+"""Replaces the loggers of uvicorn and websockets, which belong to the program that the broker may run in."""
+LIBRARY_LOG.setLevel(logging.WARNING)  # else a line or two for each WebSocket
+
+_log = logger(__name__)
 
 
-class SocketConnection(WebSocketsSansIOProtocol):
-    """Parses messages and runs the application for the connection."""
+class SocketConnection(asyncio.Protocol):
+    """Takes over from an HTTP connection that has parsed a handshake, and runs the application for it."""
 
-    on_lost: Callable[[asyncio.BaseProtocol], None] | None = None
-    """Called when the connection is gone."""
+    transport: asyncio.Transport
 
-    def __init__(self, *arguments: Any, **keywords: Any) -> None:
-        super().__init__(*arguments, **keywords)
-        self.logger = self.conn.logger = UVICORN_LOG
-        self.conn.debug = False
+    def __init__(
+        self,
+        app: ASGIApp,
+        scope: Scope,
+        loop: asyncio.AbstractEventLoop,
+        on_lost: Callable[[asyncio.BaseProtocol], None],
+    ) -> None:
+        self._app = app
+        self._scope = scope
+        self._loop = loop
+        self._on_lost = on_lost
+        self._protocol = ServerProtocol(state=State.OPEN, max_size=HTTP_SOCKET_MESSAGE_SIZE_MAX, logger=LIBRARY_LOG)
+        self._response = self._protocol.accept(Request(scope["path"], _decode_headers(scope["headers"])))
+        self._is_accepted = False
+        self._is_reading = True
+        self._inbox: asyncio.Queue[Message] = asyncio.Queue()
+        self._fragments = bytearray()
+        self._is_text = False
+        self._is_ping_unanswered = False
+        self._held_pong = b""
+        self._timer: asyncio.TimerHandle | None = None
+        """For the next ping, or for the deadline of the closing handshake."""
+        self._task: asyncio.Task[None] | None = None
+        self.writable = asyncio.Event()
+        self.writable.set()
+
+    # -- called by the transport and the server ----------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start the application, unless the handshake is invalid."""
+        self.transport = cast(asyncio.Transport, transport)
+        if self._response.status_code != HTTPStatus.SWITCHING_PROTOCOLS:
+            self._refuse(self._response)
+            return
+
+        self._set_reading(False)  # no frame may be answered before the handshake is
+        self._scope["extensions"] |= {EXTENSION: SocketOutput(self), "websocket.http.response": {}}
+        self._inbox.put_nowait({"type": "websocket.connect"})
+        self._task = self._loop.create_task(self._run_application())
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See uvicorn."""
-        super().connection_lost(exc)
-        if self.on_lost is not None:
-            self.on_lost(self)
+        """Wake the application, whether it waits to receive or to send."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._inbox.put_nowait({"type": "websocket.disconnect", "code": CloseCode.ABNORMAL_CLOSURE})
+        self.writable.set()
+        self._on_lost(self)
 
-    def handle_connect(self, event: Any) -> None:
-        """See uvicorn. The application starts in the next turn of the loop."""
-        super().handle_connect(event)
-        if not self.close_sent:
-            cast(Any, self.scope)["extensions"] |= {EXTENSION: SocketOutput(self), PEER: principal_of(self.transport)}
+    def data_received(self, data: bytes) -> None:
+        """Pass whole messages to the application, and answer control frames."""
+        was_open = self._protocol.state is State.OPEN
+        self._is_ping_unanswered = False
+        self._protocol.receive_data(data)
+        frames = cast(list[Frame], self._protocol.events_received())
+        if was_open:
+            try:
+                for frame in frames:
+                    self._assemble(frame)
+            except UnicodeDecodeError:
+                self._protocol.fail(CloseCode.INVALID_DATA, "a text message is not UTF-8")
 
-    async def send(self, message: Any) -> None:
-        """See uvicorn, which would treat a refused handshake as an unanswered one."""
-        await super().send(message)
-        if self.initial_response is not None and self.close_sent:
-            self.handshake_complete = True
+        if self.writable.is_set() or self._protocol.state is not State.OPEN:
+            self._flush()
+        elif pongs := self._protocol.data_to_send():
+            # They would pile up for a client that does not read. The last one is enough (RFC 6455, 5.5.3).
+            self._held_pong = pongs[-1]
+
+    def pause_writing(self) -> None:
+        """Apply backpressure until the client has read more."""
+        self.writable.clear()
+
+    def resume_writing(self) -> None:
+        """End the backpressure."""
+        self.writable.set()
+        if self._held_pong and self._is_open():
+            self._write(self._held_pong)
+            self._held_pong = b""
 
     def shutdown(self) -> None:
-        """The broker is stopping: handlers notice it and close with the appropriate code."""
-        if not self.handshake_complete:
-            super().shutdown()
+        """The broker is stopping. The handler of an accepted WebSocket notices that, and closes it by itself."""
+        if not self._is_accepted:
+            self._refuse(self._protocol.reject(HTTPStatus.SERVICE_UNAVAILABLE, "The broker is stopping.\n"))
 
     def close(self, code: int, reason: str) -> None:
         """Close after all pending data. A client that does not read or answer it is dropped after a while."""
-        if self.close_sent or self.transport.is_closing():
+        if self._is_open():
+            self._protocol.send_close(code, reason)
+            self._set_reading(True)
+            self._set_timer(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
+            self._flush()
+
+    # -- the application ---------------------------------------------------------------------------------------------
+
+    async def _run_application(self) -> None:
+        try:
+            await self._app(self._scope, self._receive, self._send)
+        except Exception:
+            _log.exception("a WebSocket failed unexpectedly")
+
+        # Neither has an effect if the application has closed or refused the WebSocket, as it should.
+        if self._is_accepted:
+            self.close(CloseCode.INTERNAL_ERROR, "internal error")
+        else:
+            self._refuse(self._protocol.reject(HTTPStatus.INTERNAL_SERVER_ERROR, "Internal error.\n"))
+
+    async def _receive(self) -> Message:
+        message = await self._inbox.get()
+        if self._inbox.empty() and self._is_accepted:
+            self._set_reading(True)
+        return message
+
+    async def _send(self, message: Message) -> None:
+        """Carry out one of the ASGI messages that LogMQ's handlers use. Does nothing once the WebSocket is closing."""
+        await self.writable.wait()
+        if not self._is_open():
             return
-        self.stop_keepalive()
-        self.conn.send_close(code, reason)
-        self.transport.write(b"".join(self.conn.data_to_send()))
-        self.close_sent = True
-        if self.read_paused:
-            self.read_paused = False
+
+        match message["type"]:
+            case "websocket.accept":
+                self._is_accepted = True
+                self._response.headers["Server"] = "logmq"
+                self._set_reading(True)
+                self._set_timer(HTTP_SOCKET_PING_INTERVAL_S, self._ping)
+                self._write(self._response.serialize())
+            case "websocket.send":
+                self._protocol.send_text(message["text"].encode())
+                self._flush()
+            case "websocket.http.response.start":
+                status = HTTPStatus(message["status"])
+                headers = _decode_headers(message["headers"])
+                headers.setdefault("Date", self._response.headers["Date"])
+                headers.setdefault("Connection", "close")
+                self._response = Response(status.value, status.phrase, headers)
+            case "websocket.http.response.body":
+                self._response.body = message["body"]
+                self._refuse(self._response)
+            case other:
+                raise AssertionError(f"unsupported ASGI message {other}")
+
+    # -- frames ------------------------------------------------------------------------------------------------------
+
+    def _assemble(self, frame: Frame) -> None:
+        """Add a frame to the current message. Raises: UnicodeDecodeError."""
+        if frame.opcode in (Opcode.TEXT, Opcode.BINARY):
+            self._is_text = frame.opcode is Opcode.TEXT
+        elif frame.opcode is not Opcode.CONT:
+            return
+        self._fragments += frame.data
+        if not frame.fin:
+            return
+
+        if self._is_text:
+            self._inbox.put_nowait({"type": "websocket.receive", "text": self._fragments.decode()})
+        else:
+            self._inbox.put_nowait({"type": "websocket.receive", "bytes": bytes(self._fragments)})
+        self._fragments.clear()
+        self._set_reading(False)  # until the application has taken it
+
+    def _ping(self) -> None:
+        # While messages wait in the inbox, nothing is read, and so neither is a pong.
+        is_application_behind = not self._inbox.empty() and self.writable.is_set()
+        if self._is_ping_unanswered and not is_application_behind:
+            self._protocol.fail(CloseCode.INTERNAL_ERROR, "keepalive ping timeout")
+        else:
+            self._is_ping_unanswered = True
+            self._protocol.send_ping(b"")
+            self._set_timer(HTTP_SOCKET_PING_INTERVAL_S, self._ping)
+        self._flush()
+
+    def _flush(self) -> None:
+        for data in self._protocol.data_to_send():
+            if data:
+                self._write(data)
+            else:  # the protocol's signal to end the connection
+                self._end()
+
+    def _refuse(self, response: Response) -> None:
+        self._write(response.serialize())
+        self._end()
+
+    def _write(self, data: bytes) -> None:
+        if not self.transport.is_closing():
+            self.transport.write(data)
+
+    def _end(self) -> None:
+        if not self.transport.is_closing():
+            self._set_timer(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
+            self.transport.close()
+
+    def _is_open(self) -> bool:
+        return self._protocol.state is State.OPEN and not self.transport.is_closing()
+
+    def _set_reading(self, is_reading: bool) -> None:
+        if is_reading == self._is_reading or self.transport.is_closing():
+            return
+        self._is_reading = is_reading
+        if is_reading:
             self.transport.resume_reading()
-        self.close_timer = self.loop.call_later(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
+        else:
+            self.transport.pause_reading()
+
+    def _set_timer(self, delay_s: float, action: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(delay_s, action)
+
+
+def _decode_headers(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
+    return Headers([(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers])
 
 
 class SocketOutput(HttpOutput):

@@ -74,14 +74,21 @@ def import_unfrozen(name: str) -> None:
 
 
 def _import_with(import_function: Callable[..., Any], name: str) -> None:
-    """Import a module, unless it is loaded already, and let its import statements call `import_function`."""
+    """Import a module, unless it is loaded already, and let its import statements call `import_function`.
+
+    Does nothing if there is no such module: it may be a private one that its library has renamed.
+    """
     from importlib.util import find_spec, module_from_spec  # noqa: PLC0415
 
     with _importing:
         if name in sys.modules:
             return
-        spec = find_spec(name)
-        assert spec is not None and spec.loader is not None
+        try:
+            spec = find_spec(name)
+        except ModuleNotFoundError:  # its package is missing, too
+            return
+        if spec is None or spec.loader is None:
+            return
         module = sys.modules[name] = module_from_spec(spec)
         vars(module)["__builtins__"] = {**vars(builtins), "__import__": import_function}
         try:

@@ -110,11 +110,13 @@ class Backend(KeyValueStoreBackend):
         self, result: Any, callback: Callable[..., None] | None = None, propagate: bool = True, **options: Any
     ) -> Any:
         """Wait for one task, on behalf of `AsyncResult.get`."""
-        self._ensure_not_eager()
+        # Celery's own backends call these two private methods. Without them, only a warning and a cache are lost.
+        getattr(self, "_ensure_not_eager", lambda: None)()
+        remember = getattr(result, "_maybe_set_cache", lambda meta: None)
         for _, meta in self.get_many([result.id], **options):
             if meta["status"] in states.PROPAGATE_STATES and (on_interval := options.get("on_interval")) is not None:
                 on_interval()  # raises the error of a parent that caused this one, as a later `get` would
-            result._maybe_set_cache(meta)
+            remember(meta)
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def get_many(

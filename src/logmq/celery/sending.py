@@ -8,17 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import cached_property
 from typing import Any
 
 from celery.app.amqp import AMQP
 
 from logmq.celery.errors import failing_at_once
 
-_create_celery_sender = AMQP._create_task_sender
+_celery_sender = vars(AMQP)["send_task_message"]
+"""Celery's public, cached property, whose value is the function."""
 
 
-def _create_task_sender(amqp: AMQP) -> Callable[..., Any]:
-    send, default_retry = _create_celery_sender(amqp), amqp.app.conf.task_publish_retry
+def _create_sender(amqp: AMQP) -> Callable[..., Any]:
+    send = _celery_sender.__get__(amqp, type(amqp))
+    default_retry = amqp.app.conf.task_publish_retry
 
     def send_task_message(*args: Any, **options: Any) -> Any:
         retry = default_retry if options.get("retry") is None else options["retry"]
@@ -28,4 +31,5 @@ def _create_task_sender(amqp: AMQP) -> Callable[..., Any]:
     return send_task_message
 
 
-AMQP._create_task_sender = _create_task_sender
+AMQP.send_task_message = cached_property(_create_sender)
+AMQP.send_task_message.__set_name__(AMQP, "send_task_message")

@@ -66,6 +66,18 @@ def test_a_tick_is_a_job_with_its_key_headers_and_scheduled_time(broker: Broker)
     assert reports.schedules()[0].last_tick == schedule.next_tick
 
 
+def test_a_tick_goes_to_the_partition_of_its_key(broker: Broker) -> None:
+    """The name stays the same, so only the key can have spread the ticks."""
+    broker.create_topic("t", partitions=8)
+    topic = broker.topic("t")
+    for key in "abcdef":
+        topic.schedule("s", b"x", key=key, every=HOUR_S)
+        broker.move_time(HOUR_S)
+    partitions = {tick.key: tick.partition for tick in topic.read()}
+    assert len(set(partitions.values())) > 1
+    assert partitions == {key: topic.send(b"x", key=key).partition for key in partitions}
+
+
 def test_setting_a_schedule_again_neither_moves_nor_repeats_a_tick(broker: Broker) -> None:
     topic = broker.topic("t")
     first = topic.schedule("s", b"old", every=HOUR_S)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import pickle
 import signal
 import subprocess
@@ -20,6 +21,7 @@ from tests.integration.python.test_hosts import output_of, program
 from tests.integration.python.test_jobs import Email, counts, filled
 
 import logmq
+from logmq.api.jobs.worker import Hold
 from logmq.api.kafka.job_links import JobLinks
 from logmq.testing import Broker
 
@@ -246,6 +248,20 @@ def test_an_overdue_thread_is_replaced_and_ignored(broker: Broker, name: str, ga
         gate.open.set()
         until(lambda: caplog.text.count("its outcome is ignored") >= 2 and len(gate.started) == 3)
     assert [job.message.value for job in queue.list_jobs("delayed")][:2] == [b"a", b"b"]
+
+
+def test_a_finished_job_leaves_no_timer_behind(broker: Broker, name: str) -> None:
+    """The timer would keep the job in memory until the time limit, and then report a timeout."""
+
+    def count_jobs_in_memory() -> int:
+        gc.collect()
+        return sum(type(one) is Hold for one in gc.get_objects())
+
+    topic, queue = filled(broker, name, *[b"a"] * 20)
+    before = count_jobs_in_memory()
+    work(topic, plain, time_limit=3600, timeout=0)
+    assert counts(queue) == (0, 0, 0, 0)
+    assert count_jobs_in_memory() - before < 10
 
 
 async def test_a_task_past_its_time_limit_is_cancelled(broker: Broker, name: str) -> None:

@@ -105,7 +105,9 @@ async def test_a_busy_client_does_not_starve_others(line: bytes) -> None:
     await add_topic(broker, "t")
     await add_topic(broker, "wide", count=100)
     busy, other = Session(broker), Session(broker)
-    chunk = line * (60_000 // len(line)) + b"COMMITTED g t\n"
+    answer = await other.say(line)
+    count = min(60_000 // len(line), 1_000_000 // max(len(answer), 1))
+    chunk = line * count + b"COMMITTED g t\n"
     busy.connection.data_received(chunk)
     assert len(busy.transport.written) < 400_000
     before = busy.transport.written.count(b"\n")
@@ -117,6 +119,7 @@ async def test_a_busy_client_does_not_starve_others(line: bytes) -> None:
             break
     else:
         pytest.fail("the last line was not answered")
+    assert busy.transport.written == answer * count + b"NONE\n"
     if line.strip():
         assert busy.transport.written.count(b"\n") > before
     assert busy.transport.reading

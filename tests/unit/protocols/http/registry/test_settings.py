@@ -107,3 +107,14 @@ async def test_metadata_and_rules_that_clients_cannot_parse_are_refused(api: Api
             assert await api.error("PUT /config/s", {layer + name: fields}) == 42203
     metadata = {"properties": {"a": 1}, "tags": None, "unknown": [{}]}
     assert (await api("POST /subjects/s/versions", {"schema": ONE, "metadata": metadata}))["metadata"] == metadata
+
+
+async def test_deleting_one_version_keeps_the_settings_of_its_subject(api: Api) -> None:
+    await api.register("s", ONE)
+    await api.register("s", TWO)
+    await api("PUT /config/s", {"compatibility": "FULL"})
+    await api("PUT /mode/s", {"mode": "READWRITE"})
+    for call in ("DELETE /subjects/s/versions/1", "DELETE /subjects/s/versions/1?permanent=true"):
+        await api(call)
+        assert (await api("GET /config/s"))["compatibilityLevel"] == "FULL"
+        assert await api("GET /mode/s") == {"mode": "READWRITE"}

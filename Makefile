@@ -2,7 +2,7 @@
 #
 #   make serve                        the broker on port 8080, its data in ./data
 #   make serve ARGS="--port 9000"     the same with flags of `logmq serve`
-#   make test                         every check, in twelve to fifteen minutes on two cores
+#   make test                         the lint and the quick tests
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -23,7 +23,7 @@ WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --m
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help serve test test-long lint lint-style lint-form lint-types lint-layers format docs docs-serve bench console dist clean
+.PHONY: help serve test test-extra test-long lock lint lint-style lint-form lint-types lint-layers format docs docs-serve bench console dist clean
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -31,18 +31,33 @@ help: ## This list
 serve: $(VENV)/.installed ## Start the broker on port 8080 with ./data; flags in ARGS="..."
 	@exec $(BIN)/logmq serve $(ARGS)
 
-# Every part runs to its end, so one run shows every problem. The browser tests fail if they wait for a busy processor, so they
-# come first, and the lint takes what time they leave. Their pytest also compiles all tests, which each worker would do again.
-# PYTEST_ARGS may select tests of only one kind (pytest exits with 5 for the other), but must select some.
-test: export PYTHONDONTWRITEBYTECODE := # some machines set it: each of a thousand brokers would compile all modules again
-test: $(VENV)/.installed-dev ## Every check and all tests but the long ones, twelve to fifteen minutes on two cores
+# Some machines set this: each of a thousand brokers would compile all modules again.
+unexport PYTHONDONTWRITEBYTECODE
+
+# Every part runs to its end, so one run shows every problem. The lint takes the processor time that the tests leave.
+test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no other programs
 	@failed=; lint=$$(mktemp); \
 	nice -n 19 $(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
-	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS); alone=$$?; \
-	wait $$! || failed=" lint"; cat "$$lint"; rm "$$lint"; \
-	$(PYTEST) $(WATCHDOG) -m "not long and not alone" $(PYTEST_ARGS); most=$$?; \
-	case "$$most $$alone" in "0 0" | "0 5" | "5 0") ;; *) failed="$$failed tests" ;; esac; \
+	$(PYTEST) $(WATCHDOG) -m "not long" --part=quick $(PYTEST_ARGS) || failed=" tests"; \
+	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
+
+EXTRA_TARGETS := test-alone test-slow test-previous test-lowest test-newest
+.PHONY: $(EXTRA_TARGETS)
+test-extra: $(VENV)/.installed-dev ## The rest of CI: slow tests, optional programs, the docs, other versions
+	@$(MAKE) --no-print-directory --keep-going --jobs=1 docs $(EXTRA_TARGETS)
+
+# The browser tests fail if they have to wait for a processor.
+test-alone: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS)
+test-slow: $(VENV)/.installed-dev
+	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra $(PYTEST_ARGS)
+test-previous: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.compatibility.previous_release $(RELEASE)
+test-lowest: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.compatibility.versions lowest
+test-newest: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.compatibility.versions newest $(if $(NEWEST_PYTHON),--python "$(NEWEST_PYTHON)")
 
 # The parts of the long run. A test belongs to the part that names the path nearest to it, so `other` gets whatever is left.
 LONG_PARTS := storage recovery simulated-cluster simulated-broker fuzz properties kill faults cluster kafka other
@@ -69,7 +84,7 @@ test-long: $(VENV)/.installed-dev ## The campaigns that take hours; test-long-PA
 $(LONG_TARGETS): test-long-%: $(VENV)/.installed-dev
 	$(PYTEST_LONG) $(LONG_$*) $(addprefix --ignore=,$(filter-out $(LONG_$*),$(LONG_PATHS))) $(PYTEST_ARGS)
 
-lint: lint-style lint-form lint-types lint-layers docs ## Style, form, types, layers, and the links of the documentation
+lint: lint-style lint-form lint-types lint-layers ## Style, form, types and layers
 
 lint-style: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
@@ -83,6 +98,11 @@ lint-layers: $(VENV)/.installed-dev
 format: $(VENV)/.installed-dev ## Put the code into its form
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+
+lock: $(BIN)/python ## Update requirements-dev.txt from pyproject.toml; ARGS=--upgrade takes the newest versions
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
+	$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --universal --python-version 3.11 --no-annotate \
+		--custom-compile-command "make lock" --output-file requirements-dev.txt $(ARGS)
 
 docs: $(VENV)/.installed-dev ## Build the documentation into site/; fails on broken links and anchors
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
@@ -113,17 +133,19 @@ clean: ## Remove what was built, never ./data
 	rm -rf $(VENV) dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache console/node_modules console/openapi/node_modules
 	find src tests bench -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# The stamp files record which dependencies are installed, so pip runs again only when pyproject.toml has changed. The package
+# The stamp files record which dependencies are installed, so pip runs again only when their lists have changed. The package
 # is installed in editable mode, so changes to the sources take effect at once. The pip that comes with Python 3.11 takes twice
 # as long as a current one for the many packages of the extras, and most of their modules are never imported, so not compiled.
 $(VENV)/.installed: EXTRAS :=
 $(VENV)/.installed-dev: EXTRAS := [dev]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
+$(VENV)/.installed-dev $(VENV)/.installed-bench: requirements-dev.txt
 
 $(VENV)/.installed $(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
 	@$(if $(EXTRAS),$(BIN)/python -m pip install --quiet --no-compile --upgrade pip)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check $(if $(EXTRAS),--no-compile) --editable '.$(EXTRAS)'
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check \
+		$(if $(EXTRAS),--no-compile --constraint requirements-dev.txt) --editable '.$(EXTRAS)'
 	@touch $@
 
 # Also runs if the interpreter of an old environment no longer exists, because the link to it is then broken.

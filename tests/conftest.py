@@ -10,6 +10,8 @@ import subprocess
 from hypothesis import HealthCheck, settings
 from tests import quick_processes
 
+pytest_plugins = ["tests.selection"]
+
 subprocess.Popen = quick_processes.Popen  # type: ignore[misc]
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # some machines set it: each process would compile all modules again
 

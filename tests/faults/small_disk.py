@@ -11,8 +11,6 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import pytest
-
 
 def _mount(directory: Path, size: int) -> list[str]:
     return ["mount", "-t", "tmpfs", "-o", f"size={size}", "logmq-test", str(directory)]
@@ -31,9 +29,6 @@ def why_not() -> str:
             return f"no file system may be mounted here: {done.stderr.strip()}"
         subprocess.run(["umount", directory], check=True)
     return ""
-
-
-needs_mount = pytest.mark.skipif(bool(why_not()), reason=why_not() or "mounting works")
 
 
 @contextmanager

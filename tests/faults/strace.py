@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
-import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.output import Output
 
@@ -26,9 +25,6 @@ def why_not() -> str:
     command = ["strace", "-f", "-e", "inject=fsync:error=EIO", "true"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return "" if done.returncode == 0 else f"strace may not trace here: {done.stderr.strip()}"
-
-
-needs_strace = pytest.mark.skipif(bool(why_not()), reason=why_not() or "strace works")
 
 
 def _calls(injection: str) -> str:

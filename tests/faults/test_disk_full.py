@@ -12,7 +12,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.faults.small_disk import fill, needs_mount, small_disk
+from tests.faults.small_disk import fill, small_disk
 from tests.integration.broker import KIB, MIB, BrokerProcess, logmq
 from tests.integration.line_client import LineClient
 from tests.integration.stored import frames_of, log_bytes
@@ -62,7 +62,7 @@ class Stored:
             assert client.line().startswith(b"END ")
 
 
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_a_full_disk_loses_no_acknowledged_message(disk: Path) -> None:
     """On a full disk messages are refused and reads continue. Writes work again after deleting something or dropping a
     topic, without a restart, and a restart finds exactly what was acknowledged."""
@@ -94,7 +94,7 @@ def test_a_full_disk_loses_no_acknowledged_message(disk: Path) -> None:
     assert code == 0, words
 
 
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_refused_messages_leave_no_bytes_in_the_log(disk: Path) -> None:
     """While the disk fills up repeatedly, each topic has exactly the pipelined messages that got OK, in order."""
     print(f"seed {SEED}")
@@ -121,7 +121,7 @@ def test_refused_messages_leave_no_bytes_in_the_log(disk: Path) -> None:
         stored.check(client, broker.data_dir)
 
 
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_the_broker_recovers_from_a_crash_on_a_full_disk(disk: Path) -> None:
     """It serves all acknowledged messages, and accepts new ones once there is free space."""
     stored = Stored()
@@ -140,7 +140,7 @@ def test_the_broker_recovers_from_a_crash_on_a_full_disk(disk: Path) -> None:
         stored.check(client, broker.data_dir)
 
 
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_the_broker_starts_on_an_almost_full_disk(disk: Path) -> None:
     """With 48 KiB free after a clean stop, it serves its messages and refuses a large new one."""
     stored = Stored()

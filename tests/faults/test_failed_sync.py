@@ -9,12 +9,12 @@ from pathlib import Path
 from time import monotonic
 
 import pytest
-from tests.faults.strace import attached, needs_strace, under
+from tests.faults.strace import attached, under
 from tests.integration.broker import KIB, BrokerProcess, logmq
 from tests.integration.line_client import LineClient
 from tests.integration.stored import frames_of, log_bytes
 
-pytestmark = needs_strace
+pytestmark = pytest.mark.needs("strace")
 
 EXIT_DISK_FAILED = 74
 WRITES = ("pwrite64", "pwritev", "pwritev2")

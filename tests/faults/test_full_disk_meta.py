@@ -12,8 +12,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
-from tests.faults.loop_disk import why_not
-from tests.faults.small_disk import fill, needs_mount, small_blocks, small_disk
+from tests.faults.small_disk import fill, small_blocks, small_disk
 from tests.integration.broker import MIB, environment
 
 OPEN = """
@@ -69,8 +68,8 @@ def play(directory: Path, *parts: str) -> int:
 
 @pytest.fixture(
     params=[
-        pytest.param(small_disk, marks=needs_mount, id="pages"),
-        pytest.param(small_blocks, marks=pytest.mark.skipif(bool(why_not("ext4")), reason=why_not("ext4")), id="1KiB"),
+        pytest.param(small_disk, marks=pytest.mark.needs("tmpfs"), id="pages"),
+        pytest.param(small_blocks, marks=pytest.mark.needs("ext4"), id="1KiB"),
     ]
 )
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.faults.campaign import play
-from tests.faults.loop_disk import LoopDisk, why_not
+from tests.faults.loop_disk import LoopDisk
 from tests.faults.together import campaign
 from tests.faults.together.deployment import SingleBroker
 from tests.faults.together.workloads.logs import Logs
@@ -17,11 +17,9 @@ from tests.integration.stored import frames_of, log_bytes
 EXIT_DISK_FAILED = 74
 
 
-@pytest.fixture(params=["ext4", "xfs"])
+@pytest.fixture(params=[pytest.param(kind, marks=pytest.mark.needs(kind)) for kind in ("ext4", "xfs")])
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LoopDisk]:
     """Each kind of file system that works here."""
-    if reason := why_not(request.param):
-        pytest.skip(reason)
     disk = LoopDisk(tmp_path, request.param)
     yield disk
     disk.close()

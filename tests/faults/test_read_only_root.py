@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.faults.small_disk import needs_mount
+import pytest
 from tests.integration.broker import environment
 from tests.integration.deployment.container import KEEPS_NO_MOUNTS
 
@@ -35,7 +35,7 @@ asyncio.run(main())
 """
 
 
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_sqlite_needs_no_place_for_temporary_files(tmp_path: Path) -> None:
     """By default, SQLite writes temporary files outside the data directory during large changes."""
     command = [

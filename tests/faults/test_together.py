@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.faults.small_disk import needs_mount
 from tests.faults.together import faults
 from tests.faults.together.campaign import play
 from tests.faults.together.deployment import BrokerOnSmallDisk, Cluster, SingleBroker
@@ -27,13 +26,14 @@ def test_a_single_broker_survives_repeated_faults(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@needs_mount
+@pytest.mark.needs("tmpfs")
 def test_a_single_broker_survives_faults_on_a_full_disk(tmp_path: Path) -> None:
     """The faults are kills, stops and a disk that fills up."""
     play(BrokerOnSmallDisk(tmp_path), 3, faults.ON_A_SMALL_DISK * 3)
 
 
 @pytest.mark.long
+@pytest.mark.needs("etcd")
 def test_a_cluster_survives_each_kind_of_fault(tmp_path: Path) -> None:
     """The cluster has three brokers, whose leaders move."""
     with Etcd(tmp_path / "etcd") as etcd:

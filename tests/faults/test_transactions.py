@@ -13,8 +13,6 @@ BY_NAME = {client.name: client for client in CLIENTS}
 
 def copy(data_dir: Path, client: Client, seed: int, kill_count: int) -> None:
     """Run a client under kills; its data directory is kept if it fails."""
-    if reason := client.missing():
-        pytest.skip(reason)
     print(f"seed {seed}, data in {data_dir}")
     copying = Copying(data_dir, client, seed)
     copying.run(kill_count)
@@ -29,7 +27,9 @@ def test_each_message_is_copied_once(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", ["confluent-kafka", "aiokafka", "kafkajs"])
+@pytest.mark.parametrize(
+    "name", ["confluent-kafka", "aiokafka", pytest.param("kafkajs", marks=pytest.mark.needs("kafkajs"))]
+)
 def test_each_message_is_copied_once_by_every_client(tmp_path: Path, name: str) -> None:
     """Each client library goes through thirty kills."""
     copy(tmp_path / "data", BY_NAME[name], 1, 30)

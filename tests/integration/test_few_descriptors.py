@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
 
 
-@pytest.mark.skipif(shutil.which("prlimit") is None, reason="prlimit is not installed")
+@pytest.mark.needs("prlimit")
 def test_every_partition_and_every_client_is_served(tmp_path: Path) -> None:
     """Logs with records that no checkpoint has synced yet do not keep descriptors from others."""
     count = 150

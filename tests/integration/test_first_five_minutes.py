@@ -23,8 +23,6 @@ from tests.integration.output import Output
 
 ROOT = Path(__file__).parents[2]
 
-needs_nc = pytest.mark.skipif(shutil.which("nc") is None, reason="nc is not installed")
-
 
 def shell(command: str, cwd: Path, variables: Mapping[str, str] | None = None) -> str:
     """What a command prints to standard output. Raises: AssertionError when it fails."""
@@ -48,7 +46,7 @@ def suggestion(broker: BrokerProcess) -> str:
     return broker.output.wait_for(r"  try +(.*)\n")[1]
 
 
-@needs_nc
+@pytest.mark.needs("nc")
 def test_the_banner_leads_to_the_first_message_and_a_power_cut_does_not_take_it(tmp_path: Path) -> None:
     """What the banner says to try works as it stands; after kill -9 the next broker has the message at its offset."""
     with BrokerProcess(tmp_path / "data") as broker:
@@ -168,7 +166,7 @@ def serving(command: list[str], cwd: Path) -> Iterator[tuple[subprocess.Popen[by
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@needs_nc
+@pytest.mark.needs("nc")
 def test_make_serve_on_a_fresh_checkout(checkout: Path) -> None:
     """`make serve` makes the environment, installs and starts a broker that takes messages and stops when asked."""
     with serving(["make", "serve", "ARGS=--port 0"], checkout) as (process, port):

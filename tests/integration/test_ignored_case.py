@@ -39,7 +39,7 @@ def ignoring(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
             stack.callback(run, "losetup", "--detach", device)
             run("mount.exfat-fuse", device, directory)
         except (OSError, subprocess.CalledProcessError):
-            pytest.skip("needs root, exfatprogs and exfat-fuse")
+            pytest.skip("this machine cannot mount exFAT")
         stack.callback(run, "umount", "--lazy", directory)
         yield directory
 
@@ -63,6 +63,7 @@ def test_both_names_work_where_case_matters(tmp_path: Path) -> None:
         assert (payloads(broker, "orders"), payloads(broker, "Orders")) == ([b"orders"], [b"Orders"])
 
 
+@pytest.mark.needs("exfat")
 def test_the_second_name_is_refused_where_it_does_not(ignoring: Path) -> None:
     """In every protocol, even while the first topic is empty. The name is free once that topic is dropped."""
     with logmq.Broker(ignoring) as broker:
@@ -82,6 +83,7 @@ def test_the_second_name_is_refused_where_it_does_not(ignoring: Path) -> None:
         assert (b"ignores case" in refusal, rest) == (True, [b"OK", b"OK 0", b"BYE"])
 
 
+@pytest.mark.needs("exfat")
 def test_a_copy_with_both_names_is_not_opened_there(ignoring: Path, tmp_path: Path) -> None:
     """No log is changed. Without the files that the error names, the other topics are served."""
     for file in with_both(tmp_path / "original").iterdir():

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import signal
 import socket
 import sqlite3
@@ -212,7 +210,7 @@ def as_nobody(*command: str) -> list[str]:
     return ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", *command]
 
 
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("setpriv") is None, reason="only root can become another user")
+@pytest.mark.needs("root", "setpriv")
 def test_a_directory_without_permission_is_refused(tmp_path: Path) -> None:
     """Somebody else's directory: exit code 1, the path and the reason."""
     code, words = run(as_nobody(sys.executable, "-m", "logmq", "--version"))

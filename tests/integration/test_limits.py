@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import random
 import resource
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from time import monotonic
 
 import pytest
-from tests.faults.strace import needs_strace, under
+from tests.faults.strace import under
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.line_client import LineClient
 from tests.integration.stored import frames_of, log_bytes
@@ -128,7 +127,7 @@ def test_thousands_of_connections(tmp_path: Path, most: int) -> None:
         print(f"{count} connections: {broker.memory_bytes() / MIB:.0f} MiB resident")
 
 
-@pytest.mark.skipif(shutil.which("prlimit") is None, reason="needs prlimit")
+@pytest.mark.needs("prlimit")
 def test_connections_leave_descriptors_to_the_logs(tmp_path: Path) -> None:
     """With fewer descriptors than connections_max asks for, the broker says so at the start and refuses clients in
     time: those that are there still find descriptors for their topics."""
@@ -324,7 +323,7 @@ def test_a_slow_follower_gets_everything(broker: BrokerProcess, topic: bytes) ->
 # -- a disk that is too slow -----------------------------------------------------------------------------------------
 
 
-@needs_strace
+@pytest.mark.needs("strace")
 def test_producers_faster_than_the_disk(tmp_path: Path) -> None:
     """With a disk that takes 30 ms a sync, eight clients that send as fast as they can fill the queue and no more: the
     broker reads on when there is room, and every message is stored."""

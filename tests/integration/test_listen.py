@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -36,7 +35,7 @@ def exchange(port: int, sent: bytes) -> bytes:
         return b"".join(iter(lambda: connection.recv(65536), b""))
 
 
-@pytest.mark.skipif(shutil.which("kcat") is None, reason="needs kcat")
+@pytest.mark.needs("kcat")
 def test_a_kafka_client_stays_on_the_address_for_kafka_alone(broker: BrokerProcess) -> None:
     """kcat writes and reads there, and the cluster that it sees has that very address."""
     port = port_for(broker, "Kafka only")
@@ -61,7 +60,7 @@ def test_json_has_what_the_text_protocol_has(broker: BrokerProcess) -> None:
     assert "has no keys, headers or timestamps" in values[1]
 
 
-@pytest.mark.skipif(shutil.which("kcat") is None, reason="needs kcat")
+@pytest.mark.needs("kcat")
 def test_the_advertised_address_is_what_kafka_clients_are_told(tmp_path: Path) -> None:
     """Whatever address they came to."""
     with BrokerProcess(tmp_path / "data", "--advertise=broker.example.com:9092") as broker:
@@ -70,7 +69,7 @@ def test_the_advertised_address_is_what_kafka_clients_are_told(tmp_path: Path) -
         assert b"broker 0 at broker.example.com:9092 " in seen.stdout
 
 
-@pytest.mark.skipif(shutil.which("nc") is None, reason="needs nc")
+@pytest.mark.needs("nc")
 def test_nc_is_refused_on_the_address_for_kafka_alone(broker: BrokerProcess) -> None:
     """It gets one line that says what is spoken there, and the end; nothing was done."""
     port = port_for(broker, "Kafka only")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -20,12 +19,14 @@ SEND = "#!/bin/sh\ncat > job\n[ -e failed ] || { touch failed; exit 1; }\ncat jo
 
 
 @pytest.mark.parametrize(
-    ("page", "programs", "sent"), [("text-protocol", ["nc"], " two\nlines"), ("http", ["curl", "jq"], " two\nlines\n")]
+    ("page", "sent"),
+    [
+        pytest.param("text-protocol", " two\nlines", marks=pytest.mark.needs("bash", "nc")),
+        pytest.param("http", " two\nlines\n", marks=pytest.mark.needs("bash", "curl", "jq")),
+    ],
 )
-def test_a_worker_retries_a_job_and_finishes_it(tmp_path: Path, page: str, programs: list[str], sent: str) -> None:
+def test_a_worker_retries_a_job_and_finishes_it(tmp_path: Path, page: str, sent: str) -> None:
     """It gets the whole payload, and leaves nothing in the queue."""
-    if not all(map(shutil.which, programs)):
-        pytest.skip(f"{' or '.join(programs)} is not installed")
     (script,) = re.findall(r"^```bash\n(.*?)^```$", (DOCS / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL)
     (tmp_path / "send.sh").write_text(SEND)
     (tmp_path / "send.sh").chmod(0o755)

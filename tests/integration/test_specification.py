@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import shutil
 import signal
 import subprocess
 import threading
@@ -15,8 +14,6 @@ from tests.integration.line_client import LineClient
 from tests.integration.stored import frames_of, log_bytes
 
 SEED = 20_26
-
-needs_nc = pytest.mark.skipif(shutil.which("nc") is None, reason="nc is not installed (netcat-openbsd)")
 
 
 def nc(port: int, text: bytes) -> bytes:
@@ -162,14 +159,14 @@ def test_commands_may_come_in_pieces(client: LineClient, topic: bytes) -> None:
 # -- nc --------------------------------------------------------------------------------------------------------------
 
 
-@needs_nc
+@pytest.mark.needs("nc")
 def test_the_contract_through_nc(broker: BrokerProcess, topic: bytes) -> None:
     """Commands can be piped into nc, as the banner suggests."""
     text = b"PRODUCE %b hello-world\nCONSUME %b 0\nCONSUME %b 15\nQUIT\n" % (topic, topic, topic)
     assert nc(broker.port, text) == b"OK 0\nMESSAGE 0 11 hello-world\nEOF\nBYE\n"
 
 
-@needs_nc
+@pytest.mark.needs("nc")
 def test_nc_that_closes_its_side_gets_all_answers(broker: BrokerProcess, topic: bytes) -> None:
     """`nc -N` closes its sending side at the end of its input, and still gets all answers."""
     lines = b"".join(b"PRODUCE %b message-%05d\n" % (topic, number) for number in range(1000))

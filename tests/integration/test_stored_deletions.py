@@ -64,6 +64,7 @@ def test_a_directory_opens_whole_and_is_erased(tmp_path: Path) -> None:
 
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("waits", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.needs("etcd")
 def test_a_cluster_opens_whole_and_is_erased(tmp_path: Path, waits: bool) -> None:
     """Its objects hold records of several topics each, and one of these was dropped."""
     unpack("deletions-cluster-killed.tar.xz", tmp_path)

@@ -69,6 +69,7 @@ def check_the_rest(broker: BrokerProcess, committed: int) -> None:
 
 
 @pytest.mark.parametrize("left", ["stopped", "killed"])
+@pytest.mark.needs("etcd")
 def test_a_cluster_of_the_first_version_opens_whole(left: str, tmp_path: Path) -> None:
     """With everything in its object store and in etcd, after its last broker was stopped or killed."""
     with tarfile.open(ARCHIVES / f"first-version-cluster-{left}.tar.xz") as archive:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
 import socket
 import ssl
@@ -112,7 +111,7 @@ def round_trip(settings: dict[str, Any], topic: str) -> bytes | None:
 # -- every protocol, with TLS and without --------------------------------------------------------------------------
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+@pytest.mark.needs("openssl")
 def test_text_by_openssl(broker: BrokerProcess, authority: Authority) -> None:
     """`openssl s_client` is the nc of TLS, and nc goes on as before."""
     place = ["-connect", f"127.0.0.1:{broker.port}", "-CAfile", str(authority.file), "-verify_return_error"]
@@ -142,7 +141,7 @@ def test_kafka(broker: BrokerProcess, authority: Authority) -> None:
     assert round_trip(kafka(broker, authority, protocol="PLAINTEXT"), "kafka-plain") == b"hello"
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
+@pytest.mark.needs("curl")
 def test_https_by_curl(broker: BrokerProcess, authority: Authority) -> None:
     """The API and the console; /broker says how TLS is set, /metrics when the certificate expires."""
     curl = ["curl", "-sS", "--fail", "--max-time", "20", "--cacert", str(authority.file)]
@@ -283,7 +282,7 @@ def test_clients_with_a_certificate(mutual: BrokerProcess, authority: Authority)
         client.ping()
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+@pytest.mark.needs("openssl")
 def test_clients_without_a_good_certificate(mutual: BrokerProcess, authority: Authority, tmp_path: Path) -> None:
     """None, an expired one, a self-signed one and one of another authority: none of them is served a byte."""
     foreign = Authority(tmp_path, "foreign")

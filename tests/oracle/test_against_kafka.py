@@ -6,7 +6,6 @@ LOGMQ_SEED selects a single random script.
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterable, Iterator, Mapping
 
 import pytest
@@ -20,15 +19,13 @@ from tests.oracle.random_scripts import random_script
 from tests.oracle.scripts import SCRIPTS
 from tests.oracle.sharing import expected_of_logmq
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200), pytest.mark.needs("java", "mvn")]
 
 SEEDS = [int(os.environ["LOGMQ_SEED"])] if "LOGMQ_SEED" in os.environ else range(300)
 
 
 @pytest.fixture(scope="module")
 def kafka_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    if not (shutil.which("java") and shutil.which("mvn")):
-        pytest.skip("Apache Kafka needs java and mvn")
     with running_kafka(tmp_path_factory.mktemp("kafka")) as port:
         yield port
 
@@ -38,7 +35,7 @@ def kafkas_random_answers(kafka_port: int) -> list[list[str]]:
     return play_all([random_script(seed) for seed in SEEDS], kafka_port)
 
 
-@pytest.fixture(scope="module", params=["single broker", "cluster"])
+@pytest.fixture(scope="module", params=["single broker", pytest.param("cluster", marks=pytest.mark.needs("etcd"))])
 def logmq_port(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     directory = tmp_path_factory.mktemp("logmq")
     if request.param == "single broker":

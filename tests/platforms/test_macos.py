@@ -29,6 +29,7 @@ CALLERS = {
 """The sources that ask for something that is missing there, and their tests."""
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_what_differs_works(tmp_path: Path) -> None:
     """The sources that meet a difference, and a broker inside a program."""
@@ -57,24 +58,17 @@ def test_every_contract_holds(tmp_path: Path) -> None:
 
 
 def run(cache: Path, *args: str) -> None:
-    """Run tests in processes that lack what macOS does.
-
-    A test that counts turns of the loop may fail on a busy machine when a read takes a thread, so what failed has a
-    second chance.
-    """
+    """Run tests in processes that lack what macOS does."""
     command = [sys.executable, "-m", "pytest", "-m", "not long and not alone", "-o", f"cache_dir={cache}"]
-    for choice in ([], ["--last-failed"]):
-        done = subprocess.run(
-            [*command, *choice, *args],
-            cwd=ROOT,
-            env=ENVIRONMENT,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            check=False,
-        )
-        if done.returncode != 1:
-            break
+    done = subprocess.run(
+        [*command, *args],
+        cwd=ROOT,
+        env=ENVIRONMENT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout[-20_000:]
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import yaml
-from tests.integration.deployment.shipped import by_kind, chart, needs_helm
+from tests.integration.deployment.shipped import by_kind, chart
 
 from logmq.config import Config, load_config
 from logmq.config.quantities import parse_duration
@@ -100,7 +100,7 @@ def test_the_examples_contain_no_placeholder_keys() -> None:
         assert not credentials.get("AWS_SECRET_ACCESS_KEY")
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_the_manifests_match_the_chart_with_its_default_values() -> None:
     """Except for the checksum of the secret, which nothing would update in the manifests."""
     made = by_kind(chart())
@@ -108,7 +108,7 @@ def test_the_manifests_match_the_chart_with_its_default_values() -> None:
     assert made == KUBERNETES
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_a_changed_secret_restarts_the_brokers() -> None:
     """Kubernetes restarts pods whose template has changed. Scaling leaves the template as it is."""
     values = ["replicas=3", "replicas=5", "credentials.AWS_SECRET_ACCESS_KEY=new"]
@@ -116,7 +116,7 @@ def test_a_changed_secret_restarts_the_brokers() -> None:
     assert usual == scaled != changed
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_each_broker_gets_an_external_address() -> None:
     """Its service also leads to a broker that is not ready. Without authentication the chart refuses to create any."""
     text = chart("external.domain=mq.example.com", "settings.LOGMQ_AUTHENTICATION=required")

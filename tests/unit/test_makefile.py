@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -47,9 +48,10 @@ class Checkout:
         shutil.copy(ROOT / "Makefile", path)
         shutil.copytree(ROOT / ".ci", path / ".ci")
         (path / "pyproject.toml").write_text("[project]\n")
+        (path / "requirements-dev.txt").touch()
         for name in ("src", "tests", "bench"):
             (path / name).mkdir()
-        for name in ("python3", "python3.12"):
+        for name in ("python3", "python3.14"):
             self.program(self.programs / name, INTERPRETER)
         for name in ("python", *TOOLS):
             self.program(path / "environment" / "bin" / name, TOOL)
@@ -64,7 +66,7 @@ class Checkout:
     def run(self, *command: str, variables: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command with the fake programs first on the path."""
         environment = {
-            "PATH": f"{self.programs}:/usr/bin:/bin",
+            "PATH": f"{self.programs}:{os.environ['PATH']}",
             "LOG": str(self.log),
             "FAIL": "",
             "OLD": "",
@@ -134,9 +136,9 @@ def test_an_environment_whose_interpreter_is_gone_is_made_anew(checkout: Checkou
 
 
 def test_an_old_python3_is_passed_over_for_a_newer_one(checkout: Checkout) -> None:
-    """Where `python3` is too old, a `python3.12` beside it is used."""
+    """Where `python3` is too old, a `python3.14` beside it is used."""
     assert checkout.make("serve", variables={"OLD": "python3"}).returncode == 0
-    assert checkout.calls()[0] == "python3.12 -m venv --clear .venv"
+    assert checkout.calls()[0] == "python3.14 -m venv --clear .venv"
 
 
 def test_no_python_is_new_enough(checkout: Checkout) -> None:
@@ -157,20 +159,31 @@ def test_python_without_venv(checkout: Checkout) -> None:
 
 
 def test_test_runs_every_check(checkout: Checkout) -> None:
-    """`make test`: the lint, the tests that need the processors, then all but the long ones, and the ten slowest."""
+    """`make test` installs the locked versions, and runs the lint and the quick tests."""
     done = checkout.make("test")
     assert done.returncode == 0, done.stderr
     _, upgrade, install, *calls = checkout.calls()
-    assert upgrade.endswith("--upgrade pip") and install.endswith("--editable .[dev]")
-    lint = {"ruff check .", "ruff format --check .", "mypy ", "lint-imports ", "mkdocs build"}
-    alone, most = [call for call in calls if call not in lint]
-    assert lint < set(calls) and len(calls) == 7
-    assert most.startswith("python -m pytest") and most.rstrip().endswith("-m not long and not alone")
-    assert alone.startswith("python -m pytest -m not long and alone")
-    assert "--durations 10" in most
+    assert upgrade.endswith("--upgrade pip") and install.endswith("--constraint requirements-dev.txt --editable .[dev]")
+    lint = {"ruff check .", "ruff format --check .", "mypy ", "lint-imports "}
+    (tests,) = [call for call in calls if call not in lint]
+    assert lint < set(calls)
+    assert tests.startswith("python -m pytest") and tests.endswith("-m not long --part=quick")
 
 
-@pytest.mark.parametrize("tool", ["ruff", "mypy", "lint-imports", "mkdocs"])
+def test_test_extra_runs_all_its_parts_even_if_one_fails(checkout: Checkout) -> None:
+    assert checkout.make("test-extra", variables={"FAIL": "mkdocs"}).returncode != 0
+    docs, alone, slow, previous, lowest, newest = checkout.calls()[3:]
+    assert docs == "mkdocs build"
+    assert alone.endswith("-m not long and alone")
+    assert slow.endswith("-m not long and not alone --part=extra")
+    assert [call.split(".")[-1] for call in (previous, lowest, newest)] == [
+        "previous_release",
+        "versions lowest",
+        "versions newest",
+    ]
+
+
+@pytest.mark.parametrize("tool", ["ruff", "mypy", "lint-imports"])
 def test_a_failed_lint_fails_the_run_and_the_tests_still_run(checkout: Checkout, tool: str) -> None:
     """One run shows all there is to mend, and pytest's closing line is there."""
     done = checkout.make("test", variables={"FAIL": tool})
@@ -187,7 +200,7 @@ def test_failed_tests_fail_the_run(checkout: Checkout) -> None:
 
 
 def test_no_tests_at_all_fail_the_run(checkout: Checkout) -> None:
-    """Neither kind had one that PYTEST_ARGS chose: a name that was misspelt must not pass for a success."""
+    """A misspelt name in PYTEST_ARGS must not pass for a success."""
     checkout.make("lint")
     assert checkout.make("test", variables={"FAIL": "python", "STATUS": "5"}).returncode != 0
 
@@ -233,6 +246,9 @@ def test_help_lists_every_target(checkout: Checkout) -> None:
 APT = '#!/bin/sh\necho "apt-get $*" >>"$LOG"\n'
 PROGRAM_OF_PACKAGE = {
     "netcat-openbsd": "nc",
+    "curl": "curl",
+    "openssl": "openssl",
+    "xxd": "xxd",
     "jq": "jq",
     "strace": "strace",
     "xfsprogs": "mkfs.xfs",
@@ -261,6 +277,7 @@ def ci_programs(checkout: Checkout, uid: int, missing: set[str]) -> dict[str, st
     checkout.program(path / "id", f"#!/bin/sh\necho {uid}\n")
     checkout.program(path / "apt-get", APT)
     checkout.program(path / "make", TOOL)
+    checkout.program(checkout.path / ".ci" / "bare", TOOL)
     for package, program in PROGRAM_OF_PACKAGE.items():
         if package not in missing:
             checkout.program(path / program, TOOL)
@@ -276,33 +293,44 @@ def ci_programs(checkout: Checkout, uid: int, missing: set[str]) -> dict[str, st
     return {"PATH": str(path), "KAFKA_CLIENTS_DIR": str(clients)}
 
 
+@pytest.mark.needs("bash")
 def test_ci_runs_make_test(checkout: Checkout) -> None:
-    """With everything there, .ci/run calls `make test` and nothing else."""
+    """With everything there, .ci/run calls `make test` on a bare machine, and then `make test-extra`."""
     done = checkout.run(".ci/run", variables=ci_programs(checkout, 0, set()))
     assert done.returncode == 0, done.stderr
-    assert checkout.calls() == ["make test"]
+    assert checkout.calls() == ["bare make test", "make test-extra"]
 
 
-def test_ci_fails_when_make_test_fails(checkout: Checkout) -> None:
-    """.ci/run exits with the status of `make test`."""
-    variables = {**ci_programs(checkout, 0, set()), "FAIL": "make"}
+@pytest.mark.parametrize("failing", ["bare", "make"])
+@pytest.mark.needs("bash")
+def test_ci_fails_when_either_target_fails(checkout: Checkout, failing: str) -> None:
+    variables = {**ci_programs(checkout, 0, set()), "FAIL": failing}
     assert checkout.run(".ci/run", variables=variables).returncode == 1
 
 
+@pytest.mark.needs("bash")
 def test_ci_installs_what_is_missing(checkout: Checkout) -> None:
     """As root, only the missing packages are installed."""
     checkout.run(".ci/run", variables=ci_programs(checkout, 0, {"strace", "tmux"}))
     calls = checkout.calls()
     assert [call.split()[-1] for call in calls if " install " in call] == ["strace", "tmux"]
-    assert calls[-1] == "make test"
+    assert calls[-1] == "make test-extra"
 
 
+@pytest.mark.needs("bash")
 def test_ci_without_root_says_what_is_missing(checkout: Checkout) -> None:
     """Without root nothing is installed, the rest is run."""
     done = checkout.run(".ci/run", variables=ci_programs(checkout, 1000, {"strace"}))
     assert done.returncode == 0
     assert "strace" in done.stderr
-    assert checkout.calls() == ["make test"]
+    assert checkout.calls() == ["bare make test", "make test-extra"]
+
+
+@pytest.mark.needs("bash")
+def test_ci_hides_optional_programs_and_caches() -> None:
+    script = 'command -v bash curl; ls -A "$HOME"; echo "$KAFKA_CLIENTS_DIR"; basename "$(command -v make)"'
+    variables = {**os.environ, "KAFKA_CLIENTS_DIR": "/clients", "PYTHON": sys.executable}
+    assert subprocess.check_output([ROOT / ".ci" / "bare", "sh", "-c", script], env=variables).split() == [b"make"]
 
 
 def test_ci_is_strict() -> None:

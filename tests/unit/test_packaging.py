@@ -20,6 +20,8 @@ from typing import Any
 
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from logmq.cli.exits import ExitCode
 from logmq.config import Config, load_config, parse_duration
@@ -280,17 +282,15 @@ def test_the_unit_is_hardened(key: str, value: str) -> None:
     assert unit()[key] == [value]
 
 
+@pytest.mark.needs("systemd-analyze")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     """systemd's own check finds nothing to complain about."""
-    analyze = shutil.which("systemd-analyze")
-    if analyze is None:
-        pytest.skip("systemd-analyze is not installed")
     # The check wants the program to be there.
     text = re.sub(r"^ExecStart=\S+", f"ExecStart={sys.executable}", UNIT_FILE.read_text(), flags=re.MULTILINE)
     copy = tmp_path / "logmq.service"
     copy.write_text(text)
     done = subprocess.run(
-        [analyze, "verify", "--man=no", str(copy)], capture_output=True, text=True, timeout=30, check=False
+        ["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True, timeout=30, check=False
     )
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
@@ -304,6 +304,13 @@ def test_nobody_is_told_to_install_logmq_by_name() -> None:
     texts = [*ROOT.glob("*.md"), *ROOT.glob("src/**/*.py"), *ROOT.glob("console/src/**/*.ts*")]
     texts += [file for directory in ("docs", "deploy", "bench") for file in (ROOT / directory).rglob("*.md")]
     assert [file for file in texts if by_name.search(file.read_text())] == []
+
+
+def test_every_development_dependency_is_locked() -> None:
+    lines = (ROOT / "requirements-dev.txt").read_text().splitlines()
+    locked = dict(line.split()[0].split("==") for line in lines if not line.startswith("#"))
+    for requirement in map(Requirement, PROJECT["dependencies"] + PROJECT["optional-dependencies"]["dev"]):
+        assert locked.get(canonicalize_name(requirement.name), "0") in requirement.specifier, "run `make lock`"
 
 
 @pytest.mark.parametrize("name", ["uvicorn", "etcd3aio"])

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 VERSION = "src/logmq/version.py"
 CONSOLE = "src/logmq/protocols/http/console"
 
-pytestmark = pytest.mark.skipif(not (ROOT / ".git").exists() or not shutil.which("git"), reason="needs a git checkout")
+pytestmark = pytest.mark.needs("git-checkout")
 
 
 def git(directory: Path, *words: str | Path) -> str:

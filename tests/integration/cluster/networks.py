@@ -11,7 +11,6 @@ machine's too, but can be cut off by itself.
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
@@ -28,8 +27,6 @@ class Networks:
     """A namespace for each name."""
 
     def __init__(self, names: Sequence[str]) -> None:
-        if os.geteuid() != 0 or shutil.which("ip") is None:
-            pytest.skip("network namespaces need root and iproute2")
         self._net = f"10.{100 + os.getpid() % 100}"
         self._tag = f"lmq{os.getpid() % 100_000}"
         self._router = f"{self._tag}r"

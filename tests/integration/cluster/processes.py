@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import shutil
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -76,8 +74,6 @@ class Etcd(Process):
 
     def __init__(self, directory: Path, *flags: str, tls: tuple[Authority, Pair] | None = None) -> None:
         """With `tls` it takes no client without a certificate of that authority; the pair is its own."""
-        if shutil.which("etcd") is None:
-            pytest.skip("etcd is not installed")
         client, peer = free_ports(2)
         self.address = f"127.0.0.1:{client}"
         url = f"http{'' if tls is None else 's'}://{self.address}"
@@ -113,9 +109,6 @@ class Seaweed(Process):
 
     def __init__(self, directory: Path, volume_size_mb: int = 64) -> None:
         """`volume_size_mb`: four volumes of this size are all that it holds."""
-        program = Path(sys.executable).with_name("weed")
-        if not program.exists():
-            pytest.skip("SeaweedFS is not installed")
         ports = free_ports(10)
         self.endpoint = f"http://127.0.0.1:{ports[6]}"
         directory.mkdir(parents=True)
@@ -131,12 +124,13 @@ class Seaweed(Process):
         }
         (directory / "s3.json").write_text(json.dumps({"identities": [identity, reader]}))
         names = [f"{role}.port{grpc}" for role in ("master", "volume", "filer", "s3") for grpc in ("", ".grpc")]
-        names += ["s3.port.iceberg", "s3.port.lance"]
+        usage = subprocess.run(["weed", "server", "-h"], capture_output=True, text=True, check=False).stderr
+        names += [name for name in ("s3.port.iceberg", "s3.port.lance") if name in usage]  # only newer releases
         command = [
-            str(program), "server", f"-dir={directory}", "-s3", f"-s3.config={directory / 's3.json'}", "-filer",
+            "weed", "server", f"-dir={directory}", "-s3", f"-s3.config={directory / 's3.json'}", "-filer",
             "-master.telemetry=false", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-volume.max=4",
             f"-master.volumeSizeLimitMB={volume_size_mb}",
-            *(f"-{name}={port}" for name, port in zip(names, ports, strict=True)),
+            *(f"-{name}={port}" for name, port in zip(names, ports, strict=False)),
         ]  # fmt: skip
         super().__init__(command, directory, ports[6])
 

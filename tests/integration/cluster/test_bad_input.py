@@ -16,6 +16,7 @@ from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.s3_refusals import RefusingS3
 from tests.integration.deployment.container import Network
+from tests.needs import LIBFAKETIME
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.identity import FORMAT
@@ -93,6 +94,7 @@ async def test_credentials_that_a_real_server_does_not_take(
 # -- etcd ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs("namespaces")
 def test_an_etcd_that_is_not_there(tmp_path: Path) -> None:
     """Nobody listens, or the name is not known. Both brokers wait at the same time, in a network of their own."""
     addresses = ("127.0.0.1:1,127.0.0.1:2", "nowhere.invalid")
@@ -105,6 +107,7 @@ def test_an_etcd_that_is_not_there(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.needs("etcd")
 def test_less_than_half_of_etcd_is_reachable(tmp_path: Path) -> None:
     """One node of three runs: it can decide nothing, and the broker says so instead of waiting for ever."""
     with EtcdNodes(tmp_path / "etcd") as nodes, Brokers(tmp_path, nodes.address) as brokers:
@@ -149,10 +152,8 @@ def test_objects_of_a_newer_version(brokers: Brokers, tmp_path: Path) -> None:
 
 # -- clocks ----------------------------------------------------------------------------------------------------------
 
-LIBFAKETIME = Path("/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1")
 
-
-@pytest.mark.skipif(not LIBFAKETIME.exists(), reason="libfaketime is not installed")
+@pytest.mark.needs("faketime")
 @pytest.mark.long
 @pytest.mark.parametrize("skew", ["+400d", "-400d"])
 def test_a_broker_with_a_skewed_clock_takes_over(brokers: Brokers, skew: str) -> None:

@@ -169,6 +169,7 @@ def scene(seaweed: Seaweed, tmp_path: Path) -> Iterator[Scene]:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
+@pytest.mark.needs("etcd", "namespaces")
 def test_every_kind_of_accident(scene: Scene) -> None:
     """Each once, in an order of its own: 0 records lost, doubled, reordered or changed, and no commit goes back."""
     print(f"seed {SEED}")
@@ -194,6 +195,7 @@ def test_every_kind_of_accident(scene: Scene) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
+@pytest.mark.needs("etcd", "namespaces")
 def test_how_long_nothing_is_acknowledged(scene: Scene) -> None:
     """In the partition that waits longest: after kill -9 of a leader a lease and a second; after SIGTERM less than a
     lease, most of which is the client's."""

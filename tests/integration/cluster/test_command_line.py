@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -36,8 +35,6 @@ def three_ports() -> int:
 
 @pytest.fixture
 def dev(tmp_path: Path) -> Iterator[tuple[subprocess.Popen[bytes], Output]]:
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed")
     command = [sys.executable, "-m", "logmq", "cluster", "dev", str(tmp_path), "--port", str(three_ports())]
     variables = environment({"LOGMQ_CHECKPOINT_INTERVAL_MS": "1s"})
     with subprocess.Popen(command, stderr=subprocess.PIPE, env=variables) as process:
@@ -52,6 +49,7 @@ def dev(tmp_path: Path) -> Iterator[tuple[subprocess.Popen[bytes], Output]]:
             output.join()
 
 
+@pytest.mark.needs("etcd")
 def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], tmp_path: Path) -> None:
     """It says who is ready; status and verify agree with it; damage is found; Ctrl-C ends all of it."""
     process, output = dev
@@ -106,6 +104,7 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
 
 
 @pytest.mark.long
+@pytest.mark.needs("etcd")
 def test_a_cluster_that_is_terminated_leaves_nothing_behind(dev: tuple[subprocess.Popen[bytes], Output]) -> None:
     """SIGTERM ends what Ctrl-C ends: brokers and etcd."""
     process, output = dev
@@ -118,7 +117,7 @@ def test_a_cluster_that_is_terminated_leaves_nothing_behind(dev: tuple[subproces
             socket.create_connection(("127.0.0.1", port), 1)
 
 
-@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+@pytest.mark.needs("etcd")
 def test_a_cluster_whose_brokers_cannot_start_ends(tmp_path: Path) -> None:
     """It says why in the broker's words, instead of starting it again and again."""
     port = three_ports()

@@ -5,11 +5,13 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 
 
+@pytest.mark.needs("etcd")
 def test_nothing_that_was_acknowledged_is_lost(tmp_path: Path) -> None:
     """Commands say that etcd is older, nothing is collected, and the next broker brings it up to date."""
     with Etcd(tmp_path / "etcd") as etcd, Brokers(tmp_path, etcd.address, flags=["--cluster-lease-ms=3s"]) as brokers:

@@ -17,6 +17,8 @@ from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.networks import OBJECTS, Networks
 from tests.integration.cluster.processes import Seaweed
 
+pytestmark = pytest.mark.needs("etcd", "namespaces")
+
 NODES = ["etcd0", "etcd1", "etcd2"]
 LEASE_S = 6
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -34,7 +32,7 @@ def test_they_write_nothing(etcd: Etcd, tmp_path: Path) -> None:
         assert state() == before
 
 
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("strace") is None, reason="needs root and strace")
+@pytest.mark.needs("root", "strace")
 @pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
 def test_without_credentials_they_ask_nobody_for_some(command: tuple[str, ...], tmp_path: Path) -> None:
     """They say which ones are missing, and never connect to the metadata address of a cloud. This runs in a network of

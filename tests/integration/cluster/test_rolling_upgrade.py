@@ -33,10 +33,7 @@ EARLIER = [
 def earlier(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
     """The variables that make a broker one of the earlier version."""
     command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{request.param}:src"]
-    try:
-        archive = subprocess.run(command, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip("git does not have the earlier version")
+    archive = subprocess.run(command, capture_output=True, check=True).stdout
     with tarfile.open(fileobj=BytesIO(archive)) as sources:
         sources.extractall(tmp_path / "earlier", filter="data")
     return {"PYTHONPATH": str(tmp_path / "earlier")}
@@ -44,6 +41,7 @@ def earlier(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
+@pytest.mark.needs("git-history")
 def test_brokers_are_replaced_one_after_the_other(etcd: Etcd, tmp_path: Path, earlier: dict[str, str]) -> None:
     """Nothing acknowledged is lost, doubled or out of order, also when a broker dies while there are two versions; and
     whichever is asked, brokers of both versions do it."""

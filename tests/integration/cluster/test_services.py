@@ -35,7 +35,7 @@ async def keys(etcd: Etcd) -> AsyncIterator[EtcdKeys]:
     await keys.close()
 
 
-@pytest.fixture(params=["directory", "s3"])
+@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.needs("seaweed"))])
 async def objects(request: pytest.FixtureRequest, tmp_path: Path) -> Objects:
     if request.param == "directory":
         return await connect(f"file://{tmp_path}")
@@ -142,6 +142,7 @@ async def test_presence_lasts_as_long_as_it_is_renewed(keys: EtcdKeys) -> None:
     assert await keys.get("brokers/y") is None
 
 
+@pytest.mark.needs("etcd")
 async def test_an_etcd_that_is_away_is_an_unknown_outcome(tmp_path: Path) -> None:
     """And a start that says so."""
     with Etcd(tmp_path) as etcd:

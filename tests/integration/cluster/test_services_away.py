@@ -16,6 +16,8 @@ from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.text_load import Writer
 from tests.integration.kafka.driver import until
 
+pytestmark = pytest.mark.needs("etcd")
+
 
 @pytest.fixture
 def own_etcd(tmp_path: Path) -> Iterator[Etcd]:

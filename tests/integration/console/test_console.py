@@ -8,7 +8,6 @@ from __future__ import annotations
 import gzip
 import json
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -19,18 +18,10 @@ ROOT = Path(__file__).parents[3]
 SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
-BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts", "registry.test.ts")
-"""The files of console/tests/browser that `make test` runs."""
+"""The files of console/tests/browser that `make test-extra` runs."""
 SIZE_MAX = 80_000
 """Bytes that a browser loads, compressed. Readers of a console on a slow line wait for each of them."""
-
-needs_node = pytest.mark.skipif(
-    shutil.which("node") is None or not PROGRAMS.exists(), reason="Node or the console's packages are not installed"
-)
-needs_browser = pytest.mark.skipif(
-    "CHROMIUM" not in os.environ and not any(map(shutil.which, BROWSERS)), reason="Chromium is not installed"
-)
 
 
 def run(program: str, *arguments: str, timeout_s: float = 50) -> None:
@@ -49,14 +40,13 @@ def run(program: str, *arguments: str, timeout_s: float = 50) -> None:
     assert done.returncode == 0, done.stdout
 
 
-@needs_node
+@pytest.mark.needs("console-packages")
 def test_types() -> None:
     """The sources pass TypeScript's strict checks."""
     run("tsc", "--noEmit")
 
 
-@needs_node
-@pytest.mark.skipif(not (SOURCES / "openapi" / "node_modules").exists(), reason="openapi-typescript is not installed")
+@pytest.mark.needs("console-packages")
 def test_generated_types_match_the_openapi_document(tmp_path: Path) -> None:
     """The console is checked against what the broker sends today."""
     schemas = subprocess.check_output([sys.executable, SOURCES / "openapi" / "schemas.py"], timeout=50)
@@ -66,14 +56,13 @@ def test_generated_types_match_the_openapi_document(tmp_path: Path) -> None:
     assert generated.read_text() == committed.read_text(), "run `make console` and commit what it builds"
 
 
-@needs_node
+@pytest.mark.needs("console-packages")
 def test_logic() -> None:
     """The unit tests, which need no browser: rates, quantiles, windows of lists, hex, JSON, times."""
     run("vitest", "run", "--project", "unit")
 
 
-@needs_node
-@needs_browser
+@pytest.mark.needs("console-packages", "chromium")
 @pytest.mark.alone
 @pytest.mark.timeout(600)
 def test_screens() -> None:
@@ -81,8 +70,7 @@ def test_screens() -> None:
     run("vitest", "run", "--project", "browser", *QUICK, timeout_s=580)
 
 
-@needs_node
-@needs_browser
+@pytest.mark.needs("console-packages", "chromium")
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_user_actions_in_the_browser() -> None:
@@ -91,7 +79,7 @@ def test_user_actions_in_the_browser() -> None:
     run("vitest", "run", "--project", "browser", *others, timeout_s=580)
 
 
-@needs_node
+@pytest.mark.needs("console-packages")
 def test_committed_build_matches_the_sources(tmp_path: Path) -> None:
     """Byte for byte: whoever changes the sources builds them, and nobody edits what was built."""
     run("vite", "build", "--outDir", str(tmp_path), "--emptyOutDir", "--logLevel", "warn")

@@ -7,10 +7,8 @@ loopback device.
 
 from __future__ import annotations
 
-import os
 import resource
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -20,12 +18,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-import pytest
 from tests.integration.output import Output
 
 import logmq
 
-_TOOLS = ("ip", "nsenter", "prlimit", "setpriv", "unshare")
 KEEPS_NO_MOUNTS = ("--propagation", "slave")
 """For unshare: what others unmount is gone here, too. A file system would live on, also after its power was cut."""
 _DEVICES = ("null", "zero", "random", "urandom")
@@ -57,14 +53,10 @@ class Network:
     """A loopback device that no other process has; `under` is the command that runs another one there."""
 
     def __init__(self) -> None:
-        missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
-        if os.geteuid() != 0 or missing:
-            pytest.skip(f"namespaces need root and {' '.join(_TOOLS)}")
         command = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo up && exec sleep infinity"]
         self._keeper = subprocess.Popen(command, stdout=subprocess.PIPE)
         assert self._keeper.stdout is not None
-        if self._keeper.stdout.readline() != b"up\n":
-            pytest.skip("this machine gives no network namespaces")
+        assert self._keeper.stdout.readline() == b"up\n"
         self.under = ["nsenter", f"--net=/proc/{self._keeper.pid}/ns/net"]
 
     def __enter__(self) -> Self:

@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 from tests.faults.strace import under, why_not
 from tests.integration.deployment.container import Surroundings
@@ -23,8 +22,6 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _DYNAMIC_USER = 61184
 """The first uid that systemd gives to a unit with DynamicUser."""
 _POD_FIELDS = {"metadata.namespace": "default", "metadata.name": "logmq-0"}
-
-needs_helm = pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
 
 
 @dataclass(frozen=True)

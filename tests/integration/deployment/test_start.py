@@ -20,7 +20,8 @@ from tests.integration.output import Output
 
 READY = r"ready on \S+:8080"
 
-pytestmark = pytest.mark.timeout(200)  # each broker loads all modules anew, and has no right to keep them compiled
+# Each broker loads all modules anew, and has no right to keep them compiled.
+pytestmark = [pytest.mark.timeout(200), pytest.mark.needs("namespaces")]
 
 
 @pytest.fixture(scope="module")
@@ -131,8 +132,6 @@ def test_systemd(network: Network, tmp_path: Path) -> None:
 @contextmanager
 def running_etcd(network: Network, directory: Path) -> Iterator[str]:
     """An etcd on the containers' network; yields its address."""
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed")
     process = subprocess.Popen([*network.under, "etcd", f"--data-dir={directory}"], stderr=subprocess.PIPE)
     assert process.stderr is not None
     output = Output(process.stderr)
@@ -210,6 +209,7 @@ def test_kubernetes_with_a_single_broker(network: Network, tmp_path: Path) -> No
 
 
 @pytest.mark.long
+@pytest.mark.needs("etcd")
 def test_a_broker_without_etcd_is_not_ready_but_is_not_restarted(tmp_path: Path) -> None:
     """Its port closes while it gives up its lanes, but for less time than the liveness probe allows."""
     manifests = shipped.manifests()
@@ -234,7 +234,7 @@ _CHART_VALUES = {
 }
 
 
-@shipped.needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.long
 @pytest.mark.parametrize("kind", _CHART_VALUES)
 def test_the_probes_of_the_chart_pass(
@@ -254,7 +254,7 @@ def test_the_probes_of_the_chart_pass(
         assert failing_probes(container, manifests) == []
 
 
-@shipped.needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.long
 def test_a_broker_of_the_chart_announces_its_external_address(network: Network, etcd: str, tmp_path: Path) -> None:
     """It also answers HTTP requests for that name."""

@@ -6,24 +6,23 @@ import os
 import re
 import subprocess
 import sys
-from importlib.metadata import version
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import environment
+from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 from tests.ports import refusing_address
 
 ROOT = Path(__file__).parents[3]
-ENVIRONMENT = Path(os.environ.get("DJANGO_TESTS_DIR") or Path.home() / ".cache" / "logmq-django")
+
+pytestmark = [] if HAS_DJANGO_6 else pytest.mark.needs("django-6")
 
 
 @pytest.fixture
 def python() -> str:
-    if int(version("django").split(".")[0]) >= 6:
+    if HAS_DJANGO_6:
         return sys.executable
-    if not (ENVIRONMENT / "installed").exists():
-        pytest.skip("Django's tasks need Django 6 and Python 3.12 or newer: run .ci/django")
-    return str(ENVIRONMENT / "venv" / "bin" / "python")
+    return str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 
 
 def run_django_tests(python: str, project: Path, label: str, directory: Path) -> int:

@@ -22,8 +22,6 @@ BINARY = bytes(range(256))
                 ids=lambda client: client.name)  # fmt: skip
 def client_kind(request: pytest.FixtureRequest) -> Client:
     kind: Client = request.param
-    if (reason := kind.missing()) is not None:
-        pytest.skip(reason)
     return kind
 
 

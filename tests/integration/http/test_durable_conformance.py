@@ -7,23 +7,20 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests.integration.broker import BrokerProcess
+from tests.needs import DURABLE_STREAMS
 
-SUITE = Path(os.environ.get("DURABLE_STREAMS_DIR") or Path.home() / ".cache" / "logmq-durable-streams")
-RUNNER = SUITE / "node_modules" / ".bin" / "vitest"
+RUNNER = DURABLE_STREAMS / "node_modules" / ".bin" / "vitest"
 
 SLOW = "TTL Expiration Behavior|Fork - TTL and Expiry|Property-Based Tests"
 """Parts of the suite that wait for seconds or ask thousands of times."""
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("node") is None or not RUNNER.exists(), reason="Node or the conformance suite is not installed"
-)
+pytestmark = pytest.mark.needs("conformance-suite")
 
 
 def run_suite(directory: Path, names: str) -> dict[str, Any]:
@@ -31,7 +28,7 @@ def run_suite(directory: Path, names: str) -> dict[str, Any]:
     report = directory / "report.json"
     flags = ["--stream-long-poll-ms=300ms", "--http-allowed-origins=https://example.com", "--sync=never"]
     with BrokerProcess(directory / "data", *flags) as broker:
-        command = [str(RUNNER), "run", "--root", str(SUITE), "--testTimeout=30000", "--reporter=json"]
+        command = [str(RUNNER), "run", "--root", str(DURABLE_STREAMS), "--testTimeout=30000", "--reporter=json"]
         command += [f"--outputFile={report}", f"--testNamePattern={names}"]
         variables = os.environ | {"CONFORMANCE_TEST_URL": f"http://127.0.0.1:{broker.port}"}
         done = subprocess.run(command, env=variables, capture_output=True, timeout=150, check=False)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 import sys
 import urllib.request
@@ -80,7 +79,7 @@ def test_error_codes_on_the_page_exist() -> None:
     assert named <= known
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("name", ["reference/http", "payloads"])
 def test_examples_return_what_the_page_shows(tmp_path: Path, name: str) -> None:
     """They run in order, on a new broker."""

@@ -5,21 +5,18 @@ What no package of Python brings (.ci/kafka-clients installs it) lies in $KAFKA_
 
 from __future__ import annotations
 
-import importlib.util
-import os
-import shutil
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 from tests.integration.kafka.driver import Driver
+from tests.needs import KAFKA_CLIENTS
 
 DRIVERS = Path(__file__).parent / "drivers"
-INSTALLED = Path(os.environ.get("KAFKA_CLIENTS_DIR") or Path.home() / ".cache" / "logmq-test-clients")
-NODE_MODULES = INSTALLED / "node" / "node_modules"
-JARS = INSTALLED / "java"
+NODE_MODULES = KAFKA_CLIENTS / "node" / "node_modules"
+JARS = KAFKA_CLIENTS / "java"
 
 NO_VARIABLES: Mapping[str, str] = {}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -36,8 +33,7 @@ class Client:
 
     name: str
     command: tuple[str, ...]
-    missing: Callable[[], str | None]
-    """Why it cannot run here, if it cannot."""
+    needs: tuple[str, ...] = ()
     codecs: tuple[str, ...] = CODECS
     lacks: frozenset[str] = frozenset()
     slow: bool = False
@@ -48,56 +44,41 @@ class Client:
         """A driver that knows the broker's port, and how to log in if `variables` say so."""
         return Driver(self.command, port, {**self.variables, **variables})
 
+    @property
+    def marks(self) -> list[pytest.MarkDecorator]:
+        """The marks of a test that runs this client."""
+        marks = [pytest.mark.needs(*self.needs)]
+        if self.slow:
+            marks.append(pytest.mark.long)
+        return marks
+
     def skip_without(self, *abilities: str) -> None:
         """Skip the running test if the library cannot do what it is about."""
         for ability in abilities:
             if ability in self.lacks:
-                pytest.skip(f"{self.name} has no {ability}")
+                pytest.skip("the Kafka client library lacks the feature")
 
 
 def _python(module: str) -> tuple[str, ...]:
     return (sys.executable, "-m", f"tests.integration.kafka.drivers.{module}")
 
 
-def _package(name: str) -> Callable[[], str | None]:
-    return lambda: None if importlib.util.find_spec(name) else f"the Python package {name} is not installed"
-
-
-def _program(name: str) -> Callable[[], str | None]:
-    return lambda: None if shutil.which(name) else f"{name} is not installed"
-
-
-def _kafkajs_missing() -> str | None:
-    if shutil.which("node") is None:
-        return "node is not installed"
-    return None if (NODE_MODULES / "kafkajs").is_dir() else f"kafkajs is not in {NODE_MODULES} (.ci/kafka-clients)"
-
-
-def java_missing() -> str | None:
-    """Why the Java client cannot run here, if it cannot."""
-    if shutil.which("java") is None:
-        return "java is not installed"
-    return None if any(JARS.glob("kafka-clients-*.jar")) else f"kafka-clients is not in {JARS} (.ci/kafka-clients)"
-
-
 CLIENTS: tuple[Client, ...] = (
-    Client("confluent-kafka", _python("confluent_driver"), _package("confluent_kafka")),
+    Client("confluent-kafka", _python("confluent_driver")),
     Client(
         "aiokafka",
         _python("aiokafka_driver"),
-        _package("aiokafka"),
         lacks=frozenset({"new-protocol", "group-delete"}),
     ),
     Client(
         "kafka-python",
         _python("kafka_python_driver"),
-        _package("kafka"),
         lacks=frozenset({"new-protocol", "null-header"}),
     ),
     Client(
         "kcat",
         _python("kcat_driver"),
-        _program("kcat"),
+        needs=("kcat",),
         lacks=frozenset(
             {
                 "null-header",
@@ -114,7 +95,7 @@ CLIENTS: tuple[Client, ...] = (
     Client(
         "kafkajs",
         ("node", str(DRIVERS / "kafkajs_driver.cjs")),
-        _kafkajs_missing,
+        needs=("kafkajs",),
         codecs=("none", "gzip"),  # the others are packages by others, partly unkept
         lacks=frozenset({"null-header", "new-protocol", "static"}),
         variables={"NODE_PATH": str(NODE_MODULES), "KAFKAJS_NO_PARTITIONER_WARNING": "1"},
@@ -122,7 +103,7 @@ CLIENTS: tuple[Client, ...] = (
     Client(
         "java",
         ("java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", str(DRIVERS / "JavaDriver.java")),
-        java_missing,
+        needs=("java-jars",),
         slow=True,
     ),
 )
@@ -130,4 +111,4 @@ CLIENTS: tuple[Client, ...] = (
 
 def every_client() -> list[object]:
     """All clients as parameters of a test or fixture."""
-    return [pytest.param(client, id=client.name, marks=[pytest.mark.long] if client.slow else []) for client in CLIENTS]
+    return [pytest.param(client, id=client.name, marks=client.marks) for client in CLIENTS]

@@ -14,11 +14,8 @@ from tests.integration.kafka.secured import Way, opened
 
 @pytest.fixture(scope="module", params=every_client())
 def client_kind(request: pytest.FixtureRequest) -> Client:
-    """A client library that is installed here."""
+    """Each client library in turn."""
     kind: Client = request.param
-    reason = kind.missing()
-    if reason is not None:
-        pytest.skip(reason)
     return kind
 
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-from tests.integration.kafka.clients import INSTALLED
+from tests.needs import KAFKA_CLIENTS
 
 SOURCES = Path(__file__).parent / "frameworks"
 _OPENED = ["--add-opens=java.base/java.util=ALL-UNNAMED", "--add-opens=java.base/java.lang=ALL-UNNAMED"]
@@ -17,14 +15,12 @@ _OPENED = ["--add-opens=java.base/java.util=ALL-UNNAMED", "--add-opens=java.base
 
 
 class JavaProgram:
-    """A compiled program. The test skips if its jars are missing."""
+    """A compiled program."""
 
     def __init__(self, jars: str, name: str, directory: Path) -> None:
         """`jars` is their directory under $KAFKA_CLIENTS_DIR; the classes go into `directory`."""
-        if shutil.which("javac") is None or not (INSTALLED / jars).is_dir():
-            pytest.skip(f"javac or {INSTALLED / jars} is missing (.ci/kafka-programs)")
         self._name = name
-        path = f"{INSTALLED / jars}/*:{directory}"
+        path = f"{KAFKA_CLIENTS / jars}/*:{directory}"
         subprocess.run(["javac", "-cp", path, "-d", str(directory), str(SOURCES / f"{name}.java")], check=True)
         self._command = ["java", "-XX:TieredStopAtLevel=1", "-Xmx384m", *_OPENED, "-cp", path]
 

@@ -22,7 +22,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from tests.integration.broker import BrokerProcess, environment
-from tests.integration.kafka.clients import JARS, java_missing
+from tests.integration.kafka.clients import JARS
 
 PASSWORD = "correct horse battery"
 
@@ -231,11 +231,9 @@ def test_another_client_library(secured: BrokerProcess, made: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.needs("java-jars")
 def test_kafkas_own_tool(secured: BrokerProcess, made: str, tmp_path: Path) -> None:
     """kafka-acls adds, lists and removes a rule, which holds meanwhile."""
-    reason = java_missing()
-    if reason is not None:
-        pytest.skip(reason)
     properties = tmp_path / "root.properties"
     module = "org.apache.kafka.common.security.scram.ScramLoginModule"
     properties.write_text(

@@ -92,7 +92,7 @@ def _has_received(member: Driver, count: int) -> bool:
 def test_a_group_is_reset(client_kind: Client, kafka: Driver, start: Callable[[], Driver], topic_name: str) -> None:
     """The function of kafkajs for this commits offset -2, after which the group starts anew."""
     if client_kind.name != "kafkajs":
-        pytest.skip("only kafkajs has such a function")
+        pytest.skip("the Kafka client library lacks the feature")
     kafka.produce(topic_name, [Message(b"a"), Message(b"b")])
     for member in (start(), start()):
         member.join(topic_name, topic_name)

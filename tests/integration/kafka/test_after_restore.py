@@ -19,14 +19,12 @@ import logmq
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param(one, id=one.name, marks=[] if one.name == "confluent-kafka" else [pytest.mark.long])
+        pytest.param(one, id=one.name, marks=[] if one.name == "confluent-kafka" else [pytest.mark.long, *one.marks])
         for one in CLIENTS
         if "live-producer" not in one.lacks
     ],
 )
 def client_kind(request: pytest.FixtureRequest) -> Client:
-    if (reason := request.param.missing()) is not None:
-        pytest.skip(reason)
     return request.param
 
 

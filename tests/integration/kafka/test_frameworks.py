@@ -7,19 +7,17 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.clients import INSTALLED
+from tests.needs import KAFKA_CLIENTS
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.needs("kafka-frameworks")]
 
 APPS = Path(__file__).parent / "frameworks"
-PYTHON = INSTALLED / "frameworks" / "bin" / "python"
+PYTHON = KAFKA_CLIENTS / "frameworks" / "bin" / "python"
 """An environment of their own: they want other versions of the clients than the other tests have."""
 
 
 def run_app(app: str, broker: BrokerProcess, name: str, *more: str) -> list[str]:
     """The lines that an application printed."""
-    if not (INSTALLED / "frameworks" / ".complete").exists():
-        pytest.skip(f"{PYTHON} is not there (.ci/kafka-clients)")
     command = [str(PYTHON), str(APPS / app), f"127.0.0.1:{broker.port}", name, *more]
     done = subprocess.run(command, capture_output=True, text=True, timeout=55, check=False)
     assert done.returncode == 0, done.stderr

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.clients import CLIENTS
 
 PAGE = (Path(__file__).parents[3] / "docs" / "from-kafka.md").read_text()
-CONFLUENT = CLIENTS[0]
 
 
 def block(language: str, word: str) -> str:
@@ -23,12 +20,9 @@ def block(language: str, word: str) -> str:
     return str(one)
 
 
-@pytest.mark.skipif(shutil.which("kcat") is None or shutil.which("nc") is None, reason="needs kcat and nc")
+@pytest.mark.needs("curl", "kcat", "nc")
 def test_one_topic_every_client(broker: BrokerProcess, tmp_path: Path) -> None:
     """nc, kcat, Python and curl write to one topic and read each other's messages, with the output that is shown."""
-    reason = CONFLUENT.missing()
-    if reason is not None:
-        pytest.skip(reason)
     for step in block("console", "from kcat").split("$ ")[1:]:
         command, _, shown = step.partition("\n")
         command = command.replace("8080", str(broker.port))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -43,8 +42,6 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture(scope="module")
 def kafka_go(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A program that reads a topic with segmentio/kafka-go."""
-    if shutil.which("go") is None:
-        pytest.skip("Go is not installed")
     program = tmp_path_factory.mktemp("go") / "read"
     subprocess.run(["go", "build", "-o", program, "."], cwd=Path(__file__).with_name("kafka_go"), check=True)
     return program
@@ -53,6 +50,7 @@ def kafka_go(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("size_max", [200, 1_000_000])
+@pytest.mark.needs("go")
 def test_kafka_go_reads_each_record_once(server: str, kafka_go: Path, size_max: int) -> None:
     """It neither panics at consecutive empty batches, nor starts over at those that end the log."""
     done = subprocess.run([kafka_go, server, "t", str(size_max)], capture_output=True, text=True, check=False)

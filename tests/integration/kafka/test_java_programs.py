@@ -71,6 +71,7 @@ def numbers(count: int) -> list[str]:
     return [str(number) for number in range(1, count + 1)]
 
 
+@pytest.mark.needs("spring-jars")
 def test_spring_sends_in_transactions(tmp_path: Path, broker: BrokerProcess) -> None:
     """What a method that failed has sent by its KafkaTemplate is not seen."""
     program = JavaProgram("spring", "SpringTransactions", tmp_path)
@@ -85,6 +86,7 @@ def test_spring_sends_in_transactions(tmp_path: Path, broker: BrokerProcess) -> 
     ("jars", "case", "committed"),
     [("java-3.9", "takeover", ["a1", "b1", "b2"]), ("java", "timeout", ["next"])],
 )
+@pytest.mark.needs("java-3.9-jars", "java-jars")
 def test_a_producer_continues_after_an_error_unless_it_was_replaced(
     tmp_path: Path, broker: BrokerProcess, jars: str, case: str, committed: list[str]
 ) -> None:
@@ -97,6 +99,7 @@ def test_a_producer_continues_after_an_error_unless_it_was_replaced(
     assert values.all == committed
 
 
+@pytest.mark.needs("flink-jars")
 def test_flink_writes_each_number_once(tmp_path: Path) -> None:
     """Its job fails once and goes on from a checkpoint, and the broker is killed meanwhile."""
     program, port = JavaProgram("flink", "FlinkSink", tmp_path), free_port(Random())
@@ -111,6 +114,7 @@ def test_flink_writes_each_number_once(tmp_path: Path) -> None:
     assert values.all == numbers(5000)
 
 
+@pytest.mark.needs("java-jars")
 def test_connect_writes_each_record_of_a_source_once(tmp_path: Path) -> None:
     """Kafka Connect's worker and the broker are killed in turns."""
     program, port, worker_port = JavaProgram("java", "NumbersConnector", tmp_path), *free_ports()

@@ -11,9 +11,9 @@ from typing import TypeAlias
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.clients import JARS, java_missing
+from tests.integration.kafka.clients import JARS
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.needs("java-jars")]
 
 Tool: TypeAlias = Callable[..., str]
 
@@ -41,9 +41,6 @@ SHARE_VERIFIER = "org.apache.kafka.tools.VerifiableShareConsumer"
 @pytest.fixture
 def tool(broker: BrokerProcess) -> Tool:
     """Runs a tool against the broker; returns what it printed. Raises: AssertionError when it fails."""
-    reason = java_missing()
-    if reason is not None:
-        pytest.skip(reason)
 
     def run(name: str, *arguments: str, typed: str = "") -> str:
         server = ("--bootstrap-server", f"127.0.0.1:{broker.port}")

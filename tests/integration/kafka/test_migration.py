@@ -28,7 +28,6 @@ def test_members_of_any_library_are_replaced_one_by_one(
 ) -> None:
     """Two members of the classic protocol; a new one joins and all three share; the old ones are replaced, and every
     message arrives, those of a moment of change at most twice. Then an old one comes back."""
-    assert NEW.missing() is None
     kafka.produce(topic_name, numbered(0, 120))
     old = [start(), start()]
     for member in old:

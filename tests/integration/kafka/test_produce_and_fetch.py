@@ -46,7 +46,7 @@ def test_a_header_without_a_value(client_kind: Client, kafka: Driver, topic_name
 def test_codecs(client_kind: Client, kafka: Driver, broker: BrokerProcess, topic_name: str, codec: str) -> None:
     """Batches are stored compressed as the client compressed them, and come back whole."""
     if codec not in client_kind.codecs:
-        pytest.skip(f"{client_kind.name} does not write {codec}")
+        pytest.skip("the Kafka client library lacks the feature")
     sent = [Message(b"the same words again and again %d" % number * 5) for number in range(200)]
     kafka.produce(topic_name, sent, codec=codec)
     assert [message.content() for message in kafka.consume(topic_name, len(sent))] == sent

@@ -41,15 +41,12 @@ def combinations() -> Iterator[object]:
     for client in CLIENTS:
         for way in WAYS:
             marks = [] if QUICK.get(client.name) == way else [pytest.mark.long]
-            yield pytest.param(client, way, id=f"{client.name}-{way}", marks=marks)
+            yield pytest.param(client, way, id=f"{client.name}-{way}", marks=[*marks, *client.marks])
 
 
 @pytest.mark.parametrize(("client_kind", "way"), list(combinations()))
 def test_a_client_logs_in_and_works(broker: BrokerProcess, client_kind: Client, way: Way, topic_name: str) -> None:
     """It produces and reads what it has produced; with a wrong password it does neither."""
-    reason = client_kind.missing()
-    if reason is not None:
-        pytest.skip(reason)
     sent = [Message(b"value", b"key"), Message(b"another", b"key")]
     with client_kind.start(broker.port, way.variables(broker.data_dir)) as driver:
         driver.produce(topic_name, sent)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from collections import Counter
@@ -34,7 +33,9 @@ Command = Callable[[str, str], list[str]]
     scope="module",
     params=[
         "confluent-kafka",
-        *[pytest.param(name, marks=pytest.mark.long) for name in ("batch_optimized", "record_limit", "franz-go")],
+        pytest.param("batch_optimized", marks=[pytest.mark.long, pytest.mark.needs("java-jars")]),
+        pytest.param("record_limit", marks=[pytest.mark.long, pytest.mark.needs("java-jars")]),
+        pytest.param("franz-go", marks=[pytest.mark.long, pytest.mark.needs("go")]),
     ],
 )
 def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Command:
@@ -45,8 +46,6 @@ def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     if request.param != "franz-go":
         java = JavaProgram("java", "ShareWorker", directory)
         return lambda *arguments: java.command(*arguments, request.param)
-    if shutil.which("go") is None:
-        pytest.skip("Go is not installed")
     subprocess.run(["go", "build", "-o", directory / "worker", "."], cwd=HERE / "franz_go", check=True)
     return lambda *arguments: [str(directory / "worker"), *arguments]
 
@@ -160,6 +159,7 @@ def test_a_worker_carries_on_after_a_restart(command: Command, tmp_path: Path) -
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
+@pytest.mark.needs("etcd")
 def test_a_worker_in_a_cluster(command: Command, tmp_path: Path) -> None:
     """The partitions, the group and its queue are on different brokers, two of which then leave."""
     (tmp_path / "etcd").mkdir()

@@ -71,6 +71,7 @@ class Words:
 
 
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.needs("streams-jars")
 def test_every_word_is_counted_once(tmp_path: Path, seed: int) -> None:
     """The counts of each word are 1, 2, 3 and so on, though the application loses its state with every kill."""
     program = JavaProgram("streams", "WordCount", tmp_path)

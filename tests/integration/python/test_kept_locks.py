@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
-import shutil
 import signal
 import subprocess
 import time
@@ -147,7 +146,7 @@ def test_a_worker_that_does_not_read_keeps_its_job(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("ip") is None, reason="needs root and iproute2")
+@pytest.mark.needs("namespaces")
 def test_the_job_of_a_lost_machine_returns_within_the_lock_time() -> None:
     """The worker is frozen, which keeps its job. Then the network disappears, and no connection is closed."""
     text = """

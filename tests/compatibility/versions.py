@@ -1,0 +1,84 @@
+"""Runs the tests that exercise LogMQ's dependencies with the lowest or the newest versions that pyproject.toml allows.
+
+    python -m tests.compatibility.versions lowest|newest [--python PATH] [-- PYTEST_ARGUMENTS]
+
+`make test` has the versions of requirements-dev.txt. Here only the test tools keep those.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import subprocess
+import sys
+import tomllib
+from importlib.metadata import version
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.needs import ROOT
+
+TOOLS = (
+    "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
+    "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "time-machine",
+)  # fmt: skip
+UNLOCKED_TOOLS = ("django", "httpx", "numpy")
+"""Their versions depend on the interpreter or on LogMQ's dependencies."""
+
+SCHEMA_EXTRAS = ("payloads", "registry")
+SCHEMA_TESTS = ("tests/unit/payloads", "tests/unit/schemas")
+ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster")
+OTHER_TESTS = (
+    "tests/contract/test_connections_contract.py",
+    "tests/integration/celery",
+    "tests/integration/http",
+    "tests/integration/test_schedules.py",
+    "tests/integration/test_tls.py",
+    "tests/unit/api",
+    "tests/unit/cli",
+    "tests/unit/protocols/http",
+    "tests/unit/protocols/kafka/test_sasl.py",
+    "tests/unit/records",
+    "tests/unit/security",
+    "tests/unit/storage/cluster",
+)
+
+
+def requirements(extras, *, lowest: bool) -> list[str]:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    listed = project["dependencies"] + [one for extra in extras for one in project["optional-dependencies"][extra]]
+    if not lowest:
+        return listed
+    # Where two extras name the same package, the later one has the higher bound.
+    by_name = {re.match(r"[\w-]+", one)[0]: one for one in listed}
+    return [one.replace(">=", "==") for one in by_name.values()]
+
+
+def uv(*arguments) -> None:
+    subprocess.run([sys.executable, "-m", "uv", "--quiet", *arguments], cwd=ROOT, check=True)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("versions", choices=["lowest", "newest"])
+    parser.add_argument("--python", default=sys.executable)
+    parser.add_argument("pytest_arguments", nargs="*")
+    arguments = parser.parse_intermixed_args()
+    tools = [*(f"{name}=={version(name)}" for name in TOOLS), *UNLOCKED_TOOLS]
+
+    status = 0
+    with TemporaryDirectory(prefix="logmq-versions-") as directory:
+        python = Path(directory, "bin", "python")
+        uv("venv", "--python", arguments.python, directory)
+        # Schemas go first, because the extra `cluster` needs a newer protobuf than they do.
+        for extras, tests in ((SCHEMA_EXTRAS, SCHEMA_TESTS), (ALL_EXTRAS, OTHER_TESTS)):
+            wanted = requirements(extras, lowest=arguments.versions == "lowest")
+            uv("pip", "install", "--python", python, "--editable", ".", *wanted, *tools)
+            command = [python, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long", "--part=quick"]
+            command += ["-W", "ignore::DeprecationWarning"]  # libraries of different ages warn about each other
+            status |= subprocess.call([*command, *tests, *arguments.pytest_arguments], cwd=ROOT)
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import os
 import platform
+import shutil
 import subprocess
 import sys
 import time
@@ -91,6 +92,8 @@ def commit() -> str:
 
 
 def _git(*words: str) -> str:
+    if shutil.which("git") is None:
+        return "unknown"
     done = subprocess.run(["git", *words], cwd=_ROOT, capture_output=True, text=True, check=False)
     return done.stdout.strip() or ("unknown" if done.returncode else "")
 

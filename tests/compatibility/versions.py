@@ -8,7 +8,6 @@
 from __future__ import annotations
 
 import argparse
-import re
 import subprocess
 import sys
 import tomllib
@@ -18,11 +17,13 @@ from tempfile import TemporaryDirectory
 
 from tests.needs import ROOT
 
+RESOLUTIONS = {"lowest": "lowest-direct", "newest": "highest"}
+
 TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
     "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "time-machine",
 )  # fmt: skip
-UNLOCKED_TOOLS = ("django", "httpx", "numpy")
+UNLOCKED_TOOLS = ("django>=5.2", "httpx>=0.28", "numpy>=2")
 """Their versions depend on the interpreter or on LogMQ's dependencies."""
 
 SCHEMA_EXTRAS = ("payloads", "registry")
@@ -44,14 +45,9 @@ OTHER_TESTS = (
 )
 
 
-def requirements(extras, *, lowest: bool) -> list[str]:
+def requirements(extras) -> list[str]:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    listed = project["dependencies"] + [one for extra in extras for one in project["optional-dependencies"][extra]]
-    if not lowest:
-        return listed
-    # Where two extras name the same package, the later one has the higher bound.
-    by_name = {re.match(r"[\w-]+", one)[0]: one for one in listed}
-    return [one.replace(">=", "==") for one in by_name.values()]
+    return project["dependencies"] + [one for extra in extras for one in project["optional-dependencies"][extra]]
 
 
 def uv(*arguments) -> None:
@@ -60,7 +56,7 @@ def uv(*arguments) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("versions", choices=["lowest", "newest"])
+    parser.add_argument("versions", choices=RESOLUTIONS)
     parser.add_argument("--python", default=sys.executable)
     parser.add_argument("pytest_arguments", nargs="*")
     arguments = parser.parse_intermixed_args()
@@ -72,8 +68,8 @@ def main() -> int:
         uv("venv", "--python", arguments.python, directory)
         # Schemas go first, because the extra `cluster` needs a newer protobuf than they do.
         for extras, tests in ((SCHEMA_EXTRAS, SCHEMA_TESTS), (ALL_EXTRAS, OTHER_TESTS)):
-            wanted = requirements(extras, lowest=arguments.versions == "lowest")
-            uv("pip", "install", "--python", python, "--editable", ".", *wanted, *tools)
+            install = ["pip", "install", "--python", python, f"--resolution={RESOLUTIONS[arguments.versions]}"]
+            uv(*install, "--editable", ".", *requirements(extras), *tools)
             command = [python, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long", "--part=quick"]
             command += ["-W", "ignore::DeprecationWarning"]  # libraries of different ages warn about each other
             status |= subprocess.call([*command, *tests, *arguments.pytest_arguments], cwd=ROOT)

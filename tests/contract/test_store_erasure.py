@@ -328,6 +328,7 @@ async def test_erasure_waits_ten_minutes_if_it_has_to_copy_much(
 
 
 @pytest.mark.parametrize("operation", ["create", "write", "truncate", "rename", "unlink", "sync", "sync_names"])
+@pytest.mark.slow
 async def test_a_failing_call_only_delays_erasure(operation: OperationName) -> None:
     """Whichever file operation fails, no live record is lost, and a later attempt succeeds."""
     error = errno.ENOSPC if operation in ("create", "write") else errno.EIO

@@ -90,6 +90,7 @@ def walk(client: LineClient) -> tuple[list[tuple[int, bytes]], list[tuple[int, i
 
 
 @pytest.mark.parametrize("where", ["payload", "length"])
+@pytest.mark.slow
 def test_a_flipped_bit_in_a_log_damages_only_its_range(data_dir: Path, where: str) -> None:
     """Reading the damaged range fails with an error that names the range and the offset after it. Every other message
     is served, the file is unchanged and appends continue after it, and `logmq verify` names the file and the same

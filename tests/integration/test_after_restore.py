@@ -240,6 +240,7 @@ def read_events(broker: RestorableBroker, last_id: str, last: bytes) -> tuple[li
 
 
 @pytest.mark.parametrize("has_copy", [True, False], ids=["older copy", "empty"])
+@pytest.mark.slow
 def test_live_streams_resume_where_the_logs_diverge(
     broker: RestorableBroker, log: logmq.Client, has_copy: bool
 ) -> None:

@@ -7,6 +7,7 @@ import socket
 import threading
 from pathlib import Path
 
+import pytest
 from tests.integration.broker import BrokerProcess
 
 LINE = b"PRODUCE load " + b"x" * 100 + b"\n"
@@ -27,6 +28,7 @@ def _receive_all(connection: socket.socket) -> bytes:
     return b"".join(received)
 
 
+@pytest.mark.slow
 def test_a_stop_under_load_loses_no_acknowledgement(tmp_path: Path) -> None:
     """A client that sends without pause gets all its answers, and its last OK is the last message in the log."""
     for number in range(5):

@@ -49,6 +49,7 @@ def run_page(page: str, address: str, capture: pytest.CaptureFixture[str], monke
 
 
 @pytest.mark.parametrize("pages", [PAGES, pytest.param(PAGES[::-1], marks=pytest.mark.long)], ids=["forward", "back"])
+@pytest.mark.slow
 def test_the_pages_work_in_any_order(
     pages: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -110,6 +110,7 @@ def test_messages_are_spread_on_request_only(run: Run, http: httpx.Client) -> No
     assert run("consume", "new-topic").split() == [b"1", b"2"]
 
 
+@pytest.mark.slow
 def test_a_value_that_is_too_large_for_http_as_json_is_copied(run: Run, broker: BrokerProcess) -> None:
     """Its base64 exceeds the limit for a request's body. The records around it keep their order."""
     with logmq.Client(f"127.0.0.1:{broker.port}") as log:

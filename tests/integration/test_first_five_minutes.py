@@ -58,6 +58,7 @@ def test_the_banner_leads_to_the_first_message_and_a_power_cut_does_not_take_it(
         assert shell(read, tmp_path) == "MESSAGE 0 11 hello-world\nEOF\nBYE\n"
 
 
+@pytest.mark.slow
 def test_the_command_line_goes_the_same_way(tmp_path: Path) -> None:
     """Produce lines, look at the topic, read them back, stop the broker, check and show what it left."""
     (tmp_path / "lines").write_text("first\nsecond\nthird\n")

@@ -102,11 +102,13 @@ def test_the_tutorial_happens_as_it_is_told(shop: Path) -> None:
     assert steps == []
 
 
+@pytest.mark.slow
 def test_the_tutorials_tests_pass(shop: Path) -> None:
     """With the fixtures that installing LogMQ brings, and no broker running."""
     assert "2 passed" in shell("pytest --disable-plugin-autoload -p logmq.pytest_plugin", shop)
 
 
+@pytest.mark.slow
 def test_the_commands_of_the_concepts_work(tmp_path: Path) -> None:
     """They run one after the other, and the last one finds the newest price."""
     blocks = re.findall(r"```sh\n(.*?)```", (DOCS / "concepts.md").read_text(), re.DOTALL)

@@ -99,6 +99,7 @@ def await_descriptors(broker: BrokerProcess, count: int) -> None:
 
 
 @pytest.mark.parametrize("opening", OPENINGS.values(), ids=OPENINGS)
+@pytest.mark.slow
 def test_clients_that_never_read(broker: BrokerProcess, bystanders: Bystanders, opening: bytes) -> None:
     """Twenty clients send requests without end and read nothing: they are dropped, what waits for them is bounded."""
     before, mark = broker.descriptor_count(), broker.memory_mark()

@@ -91,6 +91,7 @@ def test_a_network_takes_a_decision(tmp_path: Path, flag: str) -> None:
         assert "INSECURE" in broker.output.text
 
 
+@pytest.mark.slow
 def test_a_flood_of_wrong_passwords_disturbs_nobody(tmp_path: Path) -> None:
     """While a thousand logins fail, whoever is in is answered at once: hashing is elsewhere, and is bounded."""
     data_dir = tmp_path / "data"

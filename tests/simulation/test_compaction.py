@@ -21,6 +21,7 @@ SHOWING = (4, 5, 17)
 
 
 @pytest.mark.parametrize("seed", seeds(3, *SHOWING))
+@pytest.mark.slow
 def test_power_cuts_at_any_time_lose_no_key(seed: int) -> None:
     """The last record of each key survives, and no deleted key comes back."""
     compacted.run(seed)

@@ -161,6 +161,7 @@ async def test_a_power_cut_at_any_moment_loses_nothing(tmp_path: Path, step: int
 
 @pytest.mark.parametrize("logs_only", [False, True])
 @pytest.mark.parametrize("step", [7, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.slow
 async def test_losing_meta_sqlite_at_any_moment_loses_nothing(tmp_path: Path, step: int, logs_only: bool) -> None:
     """The start decides from the files whether the plain logs or their copies count, and leaves no copy behind."""
     formats = set()

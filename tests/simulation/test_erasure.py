@@ -144,6 +144,7 @@ def sweep(mode: SyncMode, *, has_spare: bool) -> int:
 
 
 @pytest.mark.parametrize(("mode", "has_spare"), [("always", False), ("interval", True)])
+@pytest.mark.slow
 def test_erasure_survives_a_power_cut_at_each_step(mode: SyncMode, has_spare: bool) -> None:
     """`verify` misses no record, the live records are served, and the next erasure finishes the work."""
     with LIMITS.in_force():

@@ -140,12 +140,14 @@ def test_nothing_acknowledged_is_lost_when_a_call_fails_with_eio(operation: Oper
     assert fail_each(operation, errno.EIO, seed=6)
 
 
+@pytest.mark.slow
 def test_a_partly_failed_write_is_never_served() -> None:
     """G2: no byte of such a write is returned to a reader."""
     assert fail_each("write", errno.EIO, seed=10, partial=True)
 
 
 @pytest.mark.parametrize("operation", ["write", "create", "truncate"])
+@pytest.mark.slow
 def test_enospc_fails_the_call_but_not_the_store(operation: OperationName) -> None:
     check_that_only_recovery_gives_up(operation, seed=14)
 

@@ -88,6 +88,7 @@ def run(seed: int) -> int:
 
 
 @pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.slow
 def test_a_full_disk_refuses_appends_and_loses_nothing(seed: int) -> None:
     """G1: on a full disk appends fail and reads continue. Once space is free, appends work without a restart.
 

@@ -276,6 +276,7 @@ def has_no_orphans(client: AdminSession) -> bool:
 
 
 @pytest.mark.parametrize("seed", more_at_length(8, 400))
+@pytest.mark.slow
 async def test_new_producers_lose_nothing_whatever_was_restored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

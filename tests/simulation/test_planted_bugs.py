@@ -208,6 +208,7 @@ BUGS = [
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=str)
+@pytest.mark.slow
 def test_a_planted_bug_is_found(bug: Bug) -> None:
     """With each bug, the engine breaks a guarantee within the given seeds."""
     with pytest.MonkeyPatch.context() as patch:

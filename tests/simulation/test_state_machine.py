@@ -134,6 +134,7 @@ def run(examples: int, steps: int, *, derandomize: bool) -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_engine_matches_its_model_on_fixed_call_sequences() -> None:
     run(60, 25, derandomize=True)
 

@@ -24,7 +24,7 @@ _SETTING = SETTINGS["backup"]
 _AGE_UNITS = ((86400, "d"), (3600, "h"), (60, "min"))
 
 
-class BackupAddress(click.ParamType[str, str]):
+class BackupAddress(click.ParamType):
     """The address of a backup, or a directory."""
 
     name = "url"
@@ -37,7 +37,7 @@ class BackupAddress(click.ParamType[str, str]):
         raise click.BadParameter(f"{value!r}: use s3://bucket/path, gs://..., az://..., file:///path or a directory")
 
 
-class Moment(click.ParamType[int, str]):
+class Moment(click.ParamType):
     """A time, local unless it names a zone, or an age. It becomes milliseconds since 1970."""
 
     name = "time"

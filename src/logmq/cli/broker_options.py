@@ -15,7 +15,7 @@ from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import TopicPartition, check_topic_name
 
 
-class ServerAddress(click.ParamType[Address, str]):
+class ServerAddress(click.ParamType):
     """The address of a broker, with a login if the environment names a user."""
 
     name = "host:port"
@@ -37,7 +37,7 @@ class ServerAddress(click.ParamType[Address, str]):
         return with_login(address)
 
 
-class TopicName(click.ParamType[str, str]):
+class TopicName(click.ParamType):
     """A valid topic name."""
 
     name = "topic"
@@ -67,7 +67,7 @@ class Target:
         return TopicPartition(self.topic, self.index or 0)
 
 
-class TopicOrPartition(click.ParamType[Target, str]):
+class TopicOrPartition(click.ParamType):
     """`orders`, or `orders/2` for a partition."""
 
     name = "topic"

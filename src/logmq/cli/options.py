@@ -10,13 +10,13 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from enum import StrEnum
 from math import inf
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -54,18 +54,20 @@ def show_time(ms: int) -> str:
 
 # -- option types, and the options that several commands share ---------------------------------------------------------
 
-E = TypeVar("E", bound=StrEnum)
-
 PATH = click.Path(path_type=Path)
 _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 
-class OneOf(click.Choice[E]):
-    """A member of an enumeration, by its value."""
+class OneOf(click.Choice):
+    """A member of an enumeration, by its value; click would use its Python name."""
 
-    def normalize_choice(self, choice: object, ctx: click.Context | None) -> str:
-        """The member's value; click would use its Python name."""
-        return str(choice)
+    def __init__(self, members: Iterable[StrEnum]) -> None:
+        self._members = {member.value: member for member in members}
+        super().__init__(list(self._members))
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> StrEnum:
+        """Look the value up. Raises: BadParameter."""
+        return self._members[super().convert(str(value), param, ctx)]
 
 
 class CountParameter(click.IntRange):
@@ -81,7 +83,7 @@ class CountParameter(click.IntRange):
         return super().convert(value, param, ctx)
 
 
-class NameAndValue(click.ParamType[tuple[str, str], str]):
+class NameAndValue(click.ParamType):
     """`NAME=VALUE`. Either side may be empty only with `may_be_empty`."""
 
     name = "name=value"
@@ -98,7 +100,7 @@ class NameAndValue(click.ParamType[tuple[str, str], str]):
         return name, text
 
 
-class Separator(click.ParamType[str, str]):
+class Separator(click.ParamType):
     r"""Text that separates fields, in which `\t`, `\n`, `\r` and `\x1f` stand for characters that are hard to type."""
 
     name = "text"
@@ -121,7 +123,7 @@ yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for conf
 # -- durations, sizes and rates ----------------------------------------------------------------------------------------
 
 
-class Quantity(click.ParamType[int, str]):
+class Quantity(click.ParamType):
     """A number with a unit, at least `minimum`."""
 
     def __init__(self, name: str, parse: Callable[[str], int], examples: str, *, minimum: int = 0) -> None:
@@ -146,7 +148,7 @@ def parse_seconds(text: str) -> int:
     return parse_duration(f"{text}s" if text[-1:].isdigit() else text)
 
 
-class Rate(click.ParamType[float, str]):
+class Rate(click.ParamType):
     """A rate per second; 0 means no limit."""
 
     name = "count"
@@ -163,7 +165,7 @@ class Rate(click.ParamType[float, str]):
 # -- positions in a topic ----------------------------------------------------------------------------------------------
 
 
-class Position(click.ParamType[str, str]):
+class Position(click.ParamType):
     """An offset, `earliest`, `latest`, `-10`, an age or a local time. The last two become `@` and milliseconds."""
 
     name = "position"

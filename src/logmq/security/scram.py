@@ -10,10 +10,14 @@ The server's random is new each time, so that a recorded conversation proves not
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
 from logmq.limits import SASL_MESSAGE_SIZE_MAX
 from logmq.security.credentials import Credential, Mechanism
+
+_FIRST_MESSAGE = re.compile(r"[ny],,n=[^,]")
+"""Names a user, and nobody else to act as. Older releases of scramp check neither."""
 
 
 class ScramServer:
@@ -44,6 +48,8 @@ class ScramServer:
         try:
             text = message.decode()
             if not self.user:
+                if not _FIRST_MESSAGE.match(text):
+                    return None
                 self._server.set_client_first(text)
                 return str(self._server.get_server_first()).encode()
             self._take_final(text)

@@ -12,6 +12,7 @@ import logmq
 
 
 @pytest.mark.parametrize("has_copy", [pytest.param(True, marks=pytest.mark.long), False], ids=["older copy", "empty"])
+@pytest.mark.slow
 def test_workers_and_results_carry_on(tmp_path: Path, has_copy: bool) -> None:
     """Tasks run, results arrive, control commands are answered, and what was lost is set up as it was."""
     with (

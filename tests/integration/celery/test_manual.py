@@ -27,6 +27,7 @@ def add(x, y):
 
 
 @pytest.mark.parametrize("with_django", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_a_project_tests_its_tasks_with_the_fixture(tmp_path: Path, with_django: bool) -> None:
     """It imports nothing of LogMQ, and the fixture's broker takes the place of the configured one."""
     page = (ROOT / "docs/celery.md").read_text().replace("logmq://127.0.0.1:8080", "unused://")

@@ -64,6 +64,7 @@ def test_tasks_and_workflows(url: str, namespace: str, log: logmq.Client, pool: 
         assert unfinished(log, namespace) == 0
 
 
+@pytest.mark.slow
 def test_a_killed_worker_loses_no_task(url: str, namespace: str, log: logmq.Client, tmp_path: Path) -> None:
     """Its running and prefetched tasks go to another worker. A task that is due next week never reaches either."""
     with Project(url, **LATE) as project:
@@ -81,6 +82,7 @@ def test_a_killed_worker_loses_no_task(url: str, namespace: str, log: logmq.Clie
 
 
 @pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.slow
 def test_a_killed_broker_loses_no_task(tmp_path: Path, pool: str) -> None:
     """The worker carries on by itself. Tasks that finish during the outage keep their results and do not run again."""
     (port,) = free_ports(1)

@@ -88,6 +88,7 @@ def test_move_time_does_not_wait(logmq_own_broker: Broker) -> None:
         producer.commit_transaction(20)
 
 
+@pytest.mark.slow
 def test_another_project_needs_no_import(pytester: pytest.Pytester) -> None:
     """Its failing test shows the broker's log; `unittest` uses the context manager."""
     pytester.makepyfile(

@@ -80,6 +80,7 @@ def test_the_programs_uvicorn_keeps_its_logs(caplog: pytest.LogCaptureFixture) -
     assert [one.message for one in caplog.records if one.name.startswith("uvicorn")] == ["a request", "started"]
 
 
+@pytest.mark.slow
 def test_nothing_of_the_process_is_changed(program: Program) -> None:
     """Not even for a moment: the garbage collector, signals, limits, logging, the event loop and its policy."""
     assert program("""
@@ -165,6 +166,7 @@ def test_forked_children_keep_neither_the_directory_nor_the_port(program: Progra
     """) == ["OK 0", "True b''", "[b'one', b'two']"]
 
 
+@pytest.mark.slow
 def test_a_broker_belongs_to_the_process_that_first_uses_it(program: Program) -> None:
     """As when a web server imports the application and then forks. Others are told which process has the directory."""
     assert program("""
@@ -219,6 +221,7 @@ def test_a_child_of_multiprocessing_closes_its_own_broker(program: Program) -> N
 # -- start and end -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_broker_outlives_the_main_thread(program: Program, tmp_path: Path) -> None:
     """Threads and `atexit` handlers can use it, whenever they were registered. Then it stops cleanly."""
     assert program("""
@@ -283,6 +286,7 @@ def test_ctrl_c_during_the_start_is_raised(program: Program) -> None:
 
 @pytest.mark.parametrize("before", ["", "import logmq; logmq.Broker"], ids=["patched first", "imported first"])
 @pytest.mark.skipif(sys.platform == "linux" and not hasattr(socket, "AF_ALG"), reason="gevent fails on imitated macOS")
+@pytest.mark.slow
 def test_the_broker_works_under_gevent(program: Program, before: str) -> None:
     """Two brokers at once, whose loops the program does not see, and of which a forked child runs nothing."""
     assert program(f"""
@@ -328,6 +332,7 @@ def look_for_expired_messages(broker: logmq.Broker, name: str) -> None:
 
 
 @pytest.mark.parametrize("tool", TOOLS)
+@pytest.mark.slow
 def test_a_frozen_date_does_not_reach_the_broker(tool: str) -> None:
     """Fresh records stay and others expire, and librdkafka, which has the real date, can produce."""
     frozen: Callable[[str], AbstractContextManager[object]] = TOOLS[tool]
@@ -345,6 +350,7 @@ def test_a_frozen_date_does_not_reach_the_broker(tool: str) -> None:
         assert next(broker.read("dated")).timestamp_ms == records["records"][0]["timestamp_ms"]
 
 
+@pytest.mark.slow
 def test_the_broker_can_be_imported_while_time_is_frozen(program: Program) -> None:
     """Its modules then get freezegun's classes and functions. A group's member stays although years seem to pass."""
     assert program("""

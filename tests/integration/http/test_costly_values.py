@@ -84,6 +84,7 @@ def readers_of(broker: BrokerProcess, stack: ExitStack) -> None:
         time.sleep(0.05)
 
 
+@pytest.mark.slow
 def test_decoding_stops_when_its_clients_disconnect(broker: BrokerProcess) -> None:
     """Metrics are served meanwhile, and afterwards the broker is idle."""
     with ExitStack() as stack:
@@ -98,6 +99,7 @@ def test_decoding_stops_when_its_clients_disconnect(broker: BrokerProcess) -> No
             break
 
 
+@pytest.mark.slow
 def test_decoding_does_not_delay_a_stop(broker: BrokerProcess) -> None:
     """The broker stops without having to abort its clients' requests."""
     with ExitStack() as stack:

@@ -86,6 +86,7 @@ async def test_reconnects_lose_and_repeat_nothing(broker: BrokerProcess, topic: 
     assert values(received) == list(range(600))
 
 
+@pytest.mark.slow
 async def test_fifty_subscribers_get_all_events(broker: BrokerProcess, topic: bytes) -> None:
     """The same events, whether a subscriber was there before or joined in the middle."""
     produce(broker, topic, range(1))
@@ -107,6 +108,7 @@ async def test_fifty_subscribers_get_all_events(broker: BrokerProcess, topic: by
     assert all(received == all_received[0] for received in all_received)
 
 
+@pytest.mark.slow
 def test_only_the_subscriber_that_does_not_read_is_dropped(tmp_path: Path) -> None:
     """It is logged once, the others get everything, and the broker's memory stays bounded."""
     count, padding = 24_000, b"x" * KIB

@@ -321,6 +321,7 @@ def test_a_client_that_does_not_read_is_dropped(broker: BrokerProcess) -> None:
     assert mark.growth_bytes() < 64 * MIB
 
 
+@pytest.mark.slow
 def test_a_thousand_idle_connections_cost_little(broker: BrokerProcess) -> None:
     """After one request, each of them uses less than 16 KiB."""
     clients = [RawClient(broker.port) for _ in range(100)]

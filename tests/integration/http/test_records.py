@@ -60,6 +60,7 @@ def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
         assert [record["value"] for record in page["records"]] == ["x" * 1000, "raw"]
 
 
+@pytest.mark.slow
 def test_streaming_body_uses_bounded_memory(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
     """100 MB of lines in one request."""
     http.post(f"/topics/{name}/records", content=LINE, headers={"content-type": "application/x-ndjson"})

@@ -99,6 +99,7 @@ def _cluster_id(broker: BrokerProcess) -> str:
 
 
 @pytest.mark.parametrize(("method", "path"), CALLS)
+@pytest.mark.slow
 def test_responses_match_the_openapi_document(served: tuple[BrokerProcess, Any], method: str, path: str) -> None:
     """This sends a few generated requests for each call."""
     check(served, method, path, EXAMPLES)

@@ -50,6 +50,8 @@ class Client:
         marks = [pytest.mark.needs(*self.needs)]
         if self.slow:
             marks.append(pytest.mark.long)
+        elif self.name != "confluent-kafka":
+            marks.append(pytest.mark.slow)
         return marks
 
     def skip_without(self, *abilities: str) -> None:

@@ -122,6 +122,7 @@ def test_producer_and_consumer_keep_to_their_rates(broker: BrokerProcess, topic_
     assert statistics.throttled_ms > 0
 
 
+@pytest.mark.needs("curl")
 def test_curl_waits_as_long_as_it_is_told(broker: BrokerProcess, topic_name: str, tmp_path: Path) -> None:
     """429 with Retry-After, which `curl --retry` obeys; then its record is taken."""
     set_quota(broker, "bob", producer_byte_rate=PIECE_SIZE)

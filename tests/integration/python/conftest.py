@@ -7,7 +7,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from tests.integration.python.logs import KINDS, opened
+from tests.integration.python.logs import KIND_PARAMETERS, opened
 
 import logmq
 
@@ -18,7 +18,7 @@ def broker() -> Iterator[logmq.Broker]:
         yield broker
 
 
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(scope="module", params=KIND_PARAMETERS)
 def log(request: pytest.FixtureRequest, broker: logmq.Broker) -> Iterator[Any]:
     with opened(request.param, broker, broker.address) as log:
         yield log

@@ -10,9 +10,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+import pytest
+
 import logmq
 
 KINDS = ("Client", "AsyncClient", "Broker", "Broker.aio")
+KIND_PARAMETERS = ["Client", "Broker.aio", *(pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS[1:3])]
+"""The two of the quick run cover blocking and asynchronous calls, and a remote and an embedded broker."""
 
 
 @contextmanager

@@ -35,6 +35,7 @@ def faulty() -> Iterator[Broker]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.slow
 def test_restarts_under_load(kind: str, faulty: Broker, name: str) -> None:
     """No message is lost, repeated or reordered, and each is copied once."""
     faults = [faulty.restart, faulty.cut_connections, lambda: faulty.refuse_next(5), faulty.restart]

@@ -68,6 +68,7 @@ def plant(monkeypatch, owner, name, old, new):
     "bug", [bug if bug.startswith(QUICK_BUGS) else pytest.param(bug, marks=pytest.mark.long) for bug in BUGS]
 )
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 async def test_a_planted_bug_is_caught(bug, monkeypatch, tmp_path):
     *place, first = BUGS[bug]
     plant(monkeypatch, *place)

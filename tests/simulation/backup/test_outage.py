@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
+import pytest
 from msgspec.structs import replace
 from tests.simulation.backup.host import CONFIG
 
@@ -15,6 +16,7 @@ async def until(condition: Callable[[], object]) -> None:
         await asyncio.sleep(0.001)
 
 
+@pytest.mark.slow
 async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(site, caplog):
     host, bucket = site.host, site.bucket
     backup = ContinuousBackup(bucket, Note(host.disk), replace(CONFIG, backup_interval_ms=1), site.clock)

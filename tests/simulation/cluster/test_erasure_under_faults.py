@@ -13,6 +13,7 @@ __all__ = ["small"]
 
 
 @pytest.mark.parametrize("seed", more_at_length(1, 100))
+@pytest.mark.slow
 def test_erasure_loses_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whichever broker dies or hands lanes over during a pass, every acknowledged record stays readable."""
     monkeypatch.setattr(erasure, "INTERVALS", 1)

@@ -310,6 +310,7 @@ SCENARIOS: dict[Scenario, list[Callable[[pytest.MonkeyPatch], None]]] = {
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+@pytest.mark.slow
 def test_failover(scenario: Scenario) -> None:
     """The scenario's name is true, and nothing that was acknowledged is lost."""
     run(scenario())

@@ -320,6 +320,7 @@ def search(seeds: Iterable[int], length_s: float) -> None:
 @pytest.mark.parametrize(
     "plant", [pytest.param(one, id=one.__name__, marks=() if one in QUICK else pytest.mark.long) for one in PLANTED]
 )
+@pytest.mark.slow
 def test_the_short_campaign_finds_it(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
     """The audit fails in one of the runs that `make test` makes."""
     plant(monkeypatch)

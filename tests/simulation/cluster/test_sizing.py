@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+import pytest
 from tests.simulation.cluster.sizing import Broker, Load, Services
 from tests.simulation.cluster.virtual_time import run
 
@@ -23,6 +24,7 @@ def counted(load: Load) -> Counter[str]:
     return run(live())
 
 
+@pytest.mark.slow
 def test_puts_do_not_grow_with_partitions() -> None:
     """With 100 or 10,000 partitions the same bytes need as many objects and transactions a second, with checkpoints."""
     few, many = (counted(Load(partitions, 20_000, batch_size=200, seconds=70.0)) for partitions in (100, 10_000))

@@ -36,6 +36,7 @@ def check(engine: str, seed: int, directory: Path) -> None:
 
 
 @pytest.mark.parametrize(("engine", "seed"), [("local", n) for n in seeds(2)] + [("cluster", n) for n in seeds(1)])
+@pytest.mark.slow
 def test_every_input_is_processed_exactly_once(tmp_path: Path, engine: str, seed: int) -> None:
     """No committed record is lost, no aborted one is visible, no input is skipped or repeated, and nothing hangs."""
     check(engine, seed, tmp_path)
@@ -47,6 +48,7 @@ def test_every_input_is_processed_exactly_once_with_many_seeds(tmp_path: Path, e
     check(engine, seed, tmp_path)
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_history(tmp_path: Path) -> None:
     """This makes a failure reproducible."""
     (tmp_path / "a").mkdir(), (tmp_path / "b").mkdir()
@@ -95,6 +97,7 @@ def a_table_is_loaded_twice(patch: Patch) -> None:
         pytest.param(a_table_is_loaded_twice, "cluster", "refused without a fault", marks=pytest.mark.long),
     ],
 )
+@pytest.mark.slow
 def test_the_campaign_finds_a_planted_bug(
     tmp_path: Path, monkeypatch: Patch, plant: Callable[[Patch], None], engine: str, anomaly: str | tuple[str, ...]
 ) -> None:

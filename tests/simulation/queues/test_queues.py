@@ -32,6 +32,7 @@ def test_power_cuts_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed
 
 
 @pytest.mark.parametrize("seed", more_at_length(len(LOSSES), 120))
+@pytest.mark.slow
 def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> None:
     """The queue reports it. If only Meta or the queue's entry in it is lost, nothing is repeated."""
     history, problems = run_single(seed, tmp_path, LOSSES[seed % len(LOSSES)])
@@ -40,6 +41,7 @@ def test_lost_state_repeats_jobs_but_skips_none(tmp_path: Path, seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", more_at_length(1, 100))
+@pytest.mark.slow
 def test_failovers_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed: int) -> None:
     """This holds even if workers keep asking a coordinator that has been replaced."""
     history = run_cluster(seed, tmp_path)
@@ -139,6 +141,7 @@ PLANTED = [
 @pytest.mark.parametrize(
     ("plant", "campaign", "anomaly", "first_seed"), PLANTED, ids=[one[0].__name__ for one in PLANTED]
 )
+@pytest.mark.slow
 def test_the_campaign_finds_a_planted_bug(
     tmp_path: Path,
     monkeypatch: Patch,

@@ -67,6 +67,7 @@ def test_consume_exits_although_the_topic_grows(
 
 
 @pytest.mark.parametrize("form", ["raw", "json", "json --decode"])
+@pytest.mark.slow
 def test_memory_is_freed_without_the_garbage_collector(
     form: str, logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,6 +58,7 @@ def test_unexpected_error_shows_its_traceback() -> None:
         ["serve", "--port=0", "--cluster=etcd://127.0.0.1/x", "--objects=file:///nowhere"],
     ],
 )
+@pytest.mark.slow
 def test_a_cluster_without_its_packages_says_how_to_install_them(command: list[str], tmp_path: Path) -> None:
     """Every command that needs them ends at once, in one sentence."""
     (tmp_path / "data").mkdir()
@@ -117,6 +118,7 @@ def test_usage_error_exits_with_2(args: list[str], monkeypatch: pytest.MonkeyPat
     assert logmq(*args) == 2
 
 
+@pytest.mark.needs("bash")
 def test_closed_pipe_ends_the_command_silently(broker: ScriptedBroker) -> None:
     """`logmq consume t | head -1` prints one line and no error."""
     broker.topics[b"t"] = [b"x" * 100] * 10_000

@@ -226,6 +226,7 @@ LINES = st.sampled_from(
 @given(
     lines=st.lists(LINES, min_size=1, max_size=12), cuts=st.sets(st.integers(0, 150), max_size=6), pauses=st.booleans()
 )
+@pytest.mark.slow
 def test_gathering_does_not_change_answers_or_logs(lines: list[bytes], cuts: set[int], pauses: bool) -> None:
     """Whether lines are sent singly, cut anywhere, or all at once, the answers and the logs are the same."""
     whole = b"".join(line + b"\n" for line in lines)

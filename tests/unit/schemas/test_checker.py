@@ -206,6 +206,7 @@ os._exit(0)
 
 
 @pytest.mark.parametrize("prelude", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
+@pytest.mark.slow
 def test_the_worker_ends_with_a_program_that_forks_and_does_not_close(prelude: str, tmp_path: Path) -> None:
     """The program has no `__main__` guard, and runs only once. Its standard error ends when the worker has ended."""
     (tmp_path / "program.py").write_text(prelude + PROGRAM)

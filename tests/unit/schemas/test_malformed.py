@@ -66,6 +66,7 @@ def test_texts_with_replaced_words(kind: SchemaType, text: str, count: int) -> N
 
 @pytest.mark.parametrize("count", COUNTS)
 @pytest.mark.parametrize("text", [WRITTEN, PROTO2], ids=["proto3", "proto2"])
+@pytest.mark.slow
 def test_descriptors_with_replaced_bytes(text: str, count: int) -> None:
     chance, original = random.Random(1), Source("PROTOBUF", text)
     descriptor = base64.b64decode(operations.serialized(original)[0])

@@ -40,6 +40,7 @@ def test_survivors_of_a_long_collection_are_kept(monkeypatch: pytest.MonkeyPatch
     assert freed() is None
 
 
+@pytest.mark.slow
 async def test_old_cycles_are_collected_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cycles that became garbage late are freed once the number of objects has doubled, and not before."""
     monkeypatch.setattr(process, "_LONG_S", 0.0)

@@ -33,7 +33,7 @@ _FORMATS = {
 """The format of a file by its extension."""
 
 
-class DueTime(click.ParamType[int, str]):
+class DueTime(click.ParamType):
     """A date with or without a time, in milliseconds since 1970. Without a time zone it is local."""
 
     name = "time"

@@ -19,6 +19,7 @@ from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload
 from logmq.payloads.framing import message_indexes
 from logmq.payloads.plain import binary, readable
 from logmq.payloads.protobuf.descriptors import pool_of
+from logmq.payloads.protobuf.fields import is_repeated
 
 _MAIN = "logmq/schema.proto"
 """The name of a registered schema among its imports."""
@@ -68,7 +69,7 @@ class ProtobufMessage:
 
     def _field(self, field: FieldDescriptor, value: Any, budget: DecodingBudget) -> Any:
         budget.spend(len(field.name) + VALUE_SIZE)
-        if not field.is_repeated:
+        if not is_repeated(field):
             return self._value(field, value, budget)
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
             kind = field.message_type.fields_by_name["value"]

@@ -152,7 +152,11 @@ class _Explanation:
         elif reader.type == "fixed" and reader.size != writer.size:
             reason = f"the reader expects {reader.size} bytes, but the writer has {writer.size}"
             yield Problem("FIXED_SIZE_MISMATCH", place, reason)
-        elif reader.type == "enum" and reader.default is None and (lost := {*writer.symbols} - {*reader.symbols}):
+        elif (
+            reader.type == "enum"
+            and reader.get_prop("default") is None
+            and (lost := {*writer.symbols} - {*reader.symbols})
+        ):
             reason = f"the reader's {_name(reader)} lacks {', '.join(sorted(lost))}, and has no default"
             yield Problem("MISSING_ENUM_SYMBOLS", place, reason)
 

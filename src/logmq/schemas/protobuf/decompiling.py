@@ -10,6 +10,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from logmq.payloads.protobuf.descriptors import well_known
+from logmq.payloads.protobuf.fields import is_repeated
 from logmq.schemas.errors import InvalidSchema
 from logmq.schemas.limits import PROTOBUF_FILES_KEPT
 from logmq.schemas.protobuf import tree
@@ -159,7 +160,7 @@ def _options(owner: Any) -> list[tree.Option]:
         tree.Option(f"({field.full_name})" if field.is_extension else field.name, _value(field, part))
         for field, value in _members(owner.options)
         if field.name != "uninterpreted_option"
-        for part in (value if field.is_repeated else [value])
+        for part in (value if is_repeated(field) else [value])
     ]
 
 
@@ -171,7 +172,7 @@ def _members(message: Any) -> Sequence[tuple[Any, Any]]:
 def _value(field: Any, value: Any) -> tree.Value:
     if isinstance(value, Message):
         return {
-            member.name: [_value(member, each) for each in part] if member.is_repeated else _value(member, part)
+            member.name: [_value(member, each) for each in part] if is_repeated(member) else _value(member, part)
             for member, part in _members(value)
         }
     if field.enum_type is not None:

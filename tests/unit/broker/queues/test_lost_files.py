@@ -356,6 +356,7 @@ async def test_an_interrupted_move_makes_one_letter_from_the_logs_alone(rig: Sin
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 @on_both_engines
+@pytest.mark.slow
 async def test_the_letter_of_a_job_that_was_sent_back_is_kept(rig: Rig, policy: str) -> None:
     """Retention and compaction go on when the job is done."""
     await rig.create()

@@ -254,6 +254,7 @@ def test_malformed_assignment_has_no_partitions() -> None:
         assert assigned_partitions(nonsense) == []
 
 
+@pytest.mark.slow
 async def test_large_groups_do_not_block_the_event_loop(http: HttpStage) -> None:
     """A group with many offsets, and a topic with as many partitions, are described in several steps."""
 

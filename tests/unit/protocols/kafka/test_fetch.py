@@ -329,6 +329,7 @@ async def test_records_of_a_plain_topic_have_the_times_of_their_commits(staged: 
 
 
 @pytest.mark.parametrize("size_max", [1, 100, 200, 1000, 5000, 20_000])
+@pytest.mark.slow
 async def test_limits_hold_for_plain_topics(staged: Stage, size_max: int) -> None:
     """Only the first record may be larger than the limit, and reading on brings every record once."""
     await staged.broker.topics.create("p", format=Format.PLAIN)

@@ -69,6 +69,7 @@ async def test_transactions_are_listed_by_a_pattern(client: AdminSession) -> Non
 
 
 @pytest.mark.parametrize("pattern", ["(", "([^a]?){1000}", "(a?){1000}a*"])
+@pytest.mark.slow
 async def test_a_wrong_or_expensive_pattern_is_refused(client: AdminSession, pattern: str) -> None:
     """Neither the time nor the memory for matching grows without bound, and no partial list is returned."""
     for id in [*("a" * size for size in range(200, 206)), "".join(map(chr, range(0x4E00, 0x4EFA)))]:

@@ -66,6 +66,7 @@ class Twins:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.slow
 async def test_a_client_that_repeats_itself_gets_what_new_ones_get(staged: Stage, version: int) -> None:
     """Whatever changes in its requests, or in the broker between them."""
     rng, twins = Random(version), Twins(staged, version)

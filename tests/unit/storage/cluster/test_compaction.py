@@ -98,6 +98,7 @@ def test_nothing_is_replaced_until_all_brokers_can_read_it() -> None:
 
 
 @pytest.mark.parametrize("seed", more_at_length(8, 30))
+@pytest.mark.slow
 def test_a_leader_may_die_at_any_time(seed: int) -> None:
     """Whatever it was doing, the next one finds the last record of each key, and no deleted key is back."""
 

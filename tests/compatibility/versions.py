@@ -31,6 +31,7 @@ SCHEMA_TESTS = ("tests/unit/payloads", "tests/unit/schemas")
 ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster")
 OTHER_TESTS = (
     "tests/contract/test_connections_contract.py",
+    "tests/integration/backup",
     "tests/integration/celery",
     "tests/integration/http",
     "tests/integration/test_schedules.py",

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import click
 from click.core import ParameterSource
 
+from logmq.cli.options import argument
 from logmq.cli.passwords import with_login
 from logmq.client.address import Address, parse_address
 from logmq.client.connection import SERVER
@@ -88,8 +89,8 @@ server_option = click.option(
     show_envvar=True,
     help="Broker address. Use logmqs://HOST:PORT for TLS, logmq://USER@HOST:PORT to log in.",
 )
-topic_argument = click.argument("topic", type=TopicName(), help="The topic's name.")
-target_argument = click.argument(
+topic_argument = argument("topic", type=TopicName(), help="The topic's name.")
+target_argument = argument(
     "target",
     metavar="TOPIC",
     type=TopicOrPartition(),

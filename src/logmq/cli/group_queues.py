@@ -11,7 +11,15 @@ from msgspec.structs import replace
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.details import local_time
 from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import CountParameter, NameAndValue, OutputFormat, ask_to_delete, format_option, yes_option
+from logmq.cli.options import (
+    CountParameter,
+    NameAndValue,
+    OutputFormat,
+    argument,
+    ask_to_delete,
+    format_option,
+    yes_option,
+)
 from logmq.cli.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
@@ -37,8 +45,8 @@ _PREVIEW_SIZE = 40
 _ERROR_SIZE = 200
 _TRACEBACK = "\nTraceback (most recent call last):"
 
-group_argument = click.argument("name", metavar="GROUP", help="The group's name.")
-_ids_argument = click.argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jobs, such as 0-17.")
+group_argument = argument("name", metavar="GROUP", help="The group's name.")
+_ids_argument = argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jobs, such as 0-17.")
 
 
 # -- describing --------------------------------------------------------------------------------------------------------
@@ -109,7 +117,7 @@ def jobs(
 @click.command()
 @group_argument
 @topic_argument
-@click.argument("id", metavar="ID", help="The job's id, such as 0-17, or a receipt.")
+@argument("id", metavar="ID", help="The job's id, such as 0-17, or a receipt.")
 @server_option
 @format_option
 def job(name: str, topic: str, id: str, server: Address, output: OutputFormat) -> None:

@@ -14,9 +14,10 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from enum import StrEnum
+from inspect import signature
 from math import inf
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
@@ -54,8 +55,17 @@ def show_time(ms: int) -> str:
 
 # -- option types, and the options that several commands share ---------------------------------------------------------
 
+F = TypeVar("F", bound=Callable[..., Any])
+
 PATH = click.Path(path_type=Path)
 _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
+
+
+def argument(*names: str, **attributes: Any) -> Callable[[F], F]:
+    """`click.argument`, which leaves out `help` for the releases of click that cannot show it."""
+    if "help" not in signature(click.Argument).parameters:
+        attributes.pop("help", None)
+    return click.argument(*names, **attributes)
 
 
 class OneOf(click.Choice):

@@ -8,7 +8,7 @@ import click
 
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.http_calls import over_http
-from logmq.cli.options import OneOf, Position, partitions_option, settings_option
+from logmq.cli.options import OneOf, Position, argument, partitions_option, settings_option
 from logmq.cli.terminal import progress
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ServerError
@@ -20,7 +20,7 @@ from logmq.wire.http.topics import CONVERT_TOPIC, COPY_TOPIC, CopyProgress, NewC
 
 @click.command()
 @topic_argument
-@click.argument("target", metavar="TO", help="The name of the new topic.")
+@argument("target", metavar="TO", help="The name of the new topic.")
 @click.option(
     "start",
     "--from",

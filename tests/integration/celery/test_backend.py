@@ -13,6 +13,7 @@ import pytest
 import time_machine
 from celery import chord, group, states
 from celery.app.task import Context
+from celery.backends.base import Backend
 from celery.exceptions import TimeoutError
 from kombu.exceptions import OperationalError
 from tests.integration.celery.project import ROOT, WAIT_S, Project
@@ -86,6 +87,7 @@ def test_clock_skew_brings_no_old_result_back(url: str, namespace: str, log: log
         assert seen == ["STARTED", "SUCCESS"]
 
 
+@pytest.mark.skipif(not hasattr(Backend, "supports_result_compression"), reason="this Celery cannot compress results")
 def test_results_can_be_compressed(url: str) -> None:
     """The limit applies to the compressed size, and a reader does not need the setting."""
     with Project(url, result_compression="gzip") as writer, Project(url) as reader:

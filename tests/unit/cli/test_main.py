@@ -5,9 +5,11 @@ from __future__ import annotations
 import gc
 import subprocess
 import sys
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 from tests.unit.cli.logmq_command import logmq
 
 import logmq as package
@@ -15,6 +17,8 @@ from logmq.cli import app
 from logmq.config import SETTINGS
 
 CLI_DIRECTORY = Path(app.__file__).parent
+
+with_current_click = pytest.mark.skipif(Version(version("click")) < Version("8.5"), reason="click is older than 8.5")
 
 
 def modules_loaded_by(code: str) -> set[str]:
@@ -49,11 +53,13 @@ def test_help_is_found_in_every_usual_place(args: list[str], capsys: pytest.Capt
     assert capsys.readouterr().out == wanted
 
 
+@with_current_click
 def test_without_a_command_the_help_is_shown() -> None:
     """`logmq` alone is a usage error that shows the help."""
     assert logmq() == 2
 
 
+@with_current_click
 def test_a_misspelt_command_gets_a_suggestion(capsys: pytest.CaptureFixture[str]) -> None:
     """A command that does not exist is a usage error that names the nearest one."""
     assert logmq("cosnume") == 2

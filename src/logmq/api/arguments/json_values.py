@@ -36,7 +36,7 @@ def json_conversions(kind: Any, name: str) -> Conversions:
         encoded = encode(value if type(value) is required else checked(value, required, "the value"))
         try:
             decoded = decode(encoded)
-        except (ValueError, msgspec.ValidationError) as error:  # pydantic raises a kind of ValueError
+        except (ValueError, msgspec.DecodeError) as error:  # pydantic raises a kind of ValueError
             raise TypeError(f"the value is not a valid {name}: {error}") from None
         loss = find_loss(value, decoded, _as_json)
         if type(value) in members and type(value) is not type(decoded) and fields_of(value) is not None:

@@ -159,5 +159,5 @@ def _decoded(data: bytes, address: Address) -> JobsResponse:
         raise ServerError("BAD_REQUEST", f"the broker at {address} has no work queues; upgrade it")
     try:
         return _DECODER.decode(data)
-    except ValueError as error:
+    except (msgspec.DecodeError, ValueError) as error:
         raise ProtocolViolation(f"the server at {address} sent a malformed response: {error}") from None

@@ -6,7 +6,7 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
-from logmq.cli.options import OutputFormat, format_option
+from logmq.cli.options import OutputFormat, argument, format_option
 from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -42,9 +42,9 @@ def list_rules(user: str | None, server: Address, output: OutputFormat) -> None:
         click.echo("there are no access rules: only superusers have access; add one with: logmq acl add", err=True)
 
 
-_user = click.argument("user", help="The user that the rule applies to; 'User:*' matches all users.")
-_operations = click.argument("operations", help="Comma-separated operations, such as read,write, or all.")
-_resource = click.argument(
+_user = argument("user", help="The user that the rule applies to; 'User:*' matches all users.")
+_operations = argument("operations", help="Comma-separated operations, such as read,write, or all.")
+_resource = argument(
     "resource",
     help="topic:NAME, group:NAME, transactional_id:NAME, subject:NAME or cluster."
     " A trailing * matches a prefix: 'topic:logs.*'.",

@@ -20,7 +20,7 @@ from msgspec.structs import asdict
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import PATH, OutputFormat, format_option
+from logmq.cli.options import PATH, OutputFormat, argument, format_option
 from logmq.cli.storage_options import cluster_option, objects_option
 from logmq.cli.terminal import print_table
 from logmq.errors import StartupError
@@ -43,7 +43,7 @@ def cluster() -> None:
 
 
 @cluster.command()
-@click.argument(
+@argument(
     "directory", type=PATH, default=_DIRECTORY, help=f"Directory for the cluster's data.  [default: {_DIRECTORY}]"
 )
 @click.option("--port", default=8080, help="Port of the first broker; the others use the next two.")
@@ -255,7 +255,7 @@ def gc(cluster: str, objects: str, dry_run: bool, output: OutputFormat) -> None:
 
 @cluster.command()
 @cluster_option
-@click.argument("broker", help="The broker's id, address, or a prefix of its name in `logmq cluster status`.")
+@argument("broker", help="The broker's id, address, or a prefix of its name in `logmq cluster status`.")
 @click.option("--wait", is_flag=True, help="Wait until the broker leads no lanes.")
 @click.option("--undo", is_flag=True, help="Allow a drained broker to lead lanes again.")
 def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:

@@ -17,7 +17,7 @@ import click
 import msgspec
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import PATH, CountParameter, OutputFormat, format_option
+from logmq.cli.options import PATH, CountParameter, OutputFormat, argument, format_option
 from logmq.cli.storage_options import DATA_DIR
 from logmq.cli.terminal import print_table
 from logmq.errors import LogMQError, RequestError
@@ -59,7 +59,7 @@ DIRECTORY = FileKind("directory", ("file", "kind", "bytes"))
 
 
 @click.command()
-@click.argument("path", type=PATH, default=DATA_DIR, help=f"A data directory, or a file in one.  [default: {DATA_DIR}]")
+@argument("path", type=PATH, default=DATA_DIR, help=f"A data directory, or a file in one.  [default: {DATA_DIR}]")
 @click.option("--limit", type=CountParameter(min=1), default=1000, help="Maximum number of rows to show.")
 @format_option
 def dump(path: Path, limit: int, output: OutputFormat) -> None:
@@ -145,7 +145,7 @@ def _queue_row(frame: Row) -> Row:
     try:
         change = decode_row(frame["payload"].fields[0][1])
         fields = _readable(change)
-    except ValueError as error:
+    except (msgspec.DecodeError, ValueError) as error:
         return {**unreadable, "fields": f"({error})"}
     queue = fields.pop("queue", "")
     return {"offset": frame["offset"], "change": type(change).__name__, "queue": queue, "fields": fields}

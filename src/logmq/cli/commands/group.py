@@ -18,7 +18,7 @@ from logmq.cli.broker_options import Target, TopicName, server_option, target_ar
 from logmq.cli.details import count_cell, details_of, end_header, print_transactions
 from logmq.cli.group_queues import STATES, group_argument
 from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import OutputFormat, ask_to_delete, format_option, yes_option
+from logmq.cli.options import OutputFormat, argument, ask_to_delete, format_option, yes_option
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -130,7 +130,7 @@ for command in group_queues.COMMANDS:
 @group.command()
 @group_argument
 @target_argument
-@click.argument("offset", help="A number, earliest or latest.")
+@argument("offset", help="A number, earliest or latest.")
 @server_option
 def seek(name: str, target: Target, offset: str, server: Address) -> None:
     """Set a group's committed offsets.

@@ -17,7 +17,16 @@ from logmq.cli.broker_options import Target, server_option, target_argument
 from logmq.cli.csv_table import CsvOptions, CsvTable
 from logmq.cli.input_file import AUTO, BYTES, InputFile, LineChunk, TextLines, UnusableInput
 from logmq.cli.new_records import Recipe, RecordSender, is_exported_record
-from logmq.cli.options import CountParameter, MessageFormat, NameAndValue, OneOf, Quantity, Separator, parse_seconds
+from logmq.cli.options import (
+    CountParameter,
+    MessageFormat,
+    NameAndValue,
+    OneOf,
+    Quantity,
+    Separator,
+    argument,
+    parse_seconds,
+)
 from logmq.cli.terminal import ProgressListener, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -48,7 +57,7 @@ class DueTime(click.ParamType):
 
 @click.command()
 @target_argument
-@click.argument(
+@argument(
     "message", required=False, help="The message to send. If omitted, messages are read from --file or standard input."
 )
 @click.option(

@@ -10,7 +10,7 @@ import msgspec
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import NameAndValue, OutputFormat, Quantity, format_option, parse_seconds, show_time
+from logmq.cli.options import NameAndValue, OutputFormat, Quantity, argument, format_option, parse_seconds, show_time
 from logmq.cli.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
 from logmq.client.listings import listed_schedules, needing_http
@@ -19,7 +19,7 @@ from logmq.config.quantities import show_duration
 from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
-_name = click.argument("name", help="The schedule's name.")
+_name = argument("name", help="The schedule's name.")
 
 
 @click.group(cls=CommandGroup)
@@ -28,7 +28,7 @@ def schedule() -> None:
 
 
 @schedule.command("list")
-@click.argument("topic", required=False, help="List only the schedules of this topic.")
+@argument("topic", required=False, help="List only the schedules of this topic.")
 @server_option
 @format_option
 def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> None:
@@ -50,7 +50,7 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
 @schedule.command("set")
 @topic_argument
 @_name
-@click.argument("message", help="The value of the message that each tick sends.")
+@argument("message", help="The value of the message that each tick sends.")
 @click.option("--cron", metavar="EXPRESSION", help="When to send it, as five fields such as '0 3 * * *'.")
 @click.option("--timezone", metavar="NAME", help="Time zone of --cron, such as Europe/Berlin. By default UTC.")
 @click.option(

@@ -14,7 +14,7 @@ from logmq.cli.broker_options import server_option
 from logmq.cli.exits import ExitCode
 from logmq.cli.http_calls import over_http
 from logmq.cli.interrupts import run, run_until_terminated
-from logmq.cli.options import OutputFormat, format_option
+from logmq.cli.options import OutputFormat, argument, format_option
 from logmq.cli.passwords import existing_password
 from logmq.cli.registry_import import Contents, Import, read_registry, subject_path
 from logmq.cli.terminal import print_json, print_table, visible_text
@@ -35,7 +35,7 @@ def schema() -> None:
 
 
 @schema.command("list")
-@click.argument("subject", required=False, help="List all versions of this subject.")
+@argument("subject", required=False, help="List all versions of this subject.")
 @server_option
 @format_option
 def list_schemas(subject: str | None, server: Address, output: OutputFormat) -> None:
@@ -82,8 +82,8 @@ def _path(subject: str) -> str:
 
 
 @schema.command()
-@click.argument("subject", help="The subject, such as orders-value.")
-@click.argument("version", required=False, type=click.IntRange(min=1), help="The version; by default the newest.")
+@argument("subject", help="The subject, such as orders-value.")
+@argument("version", required=False, type=click.IntRange(min=1), help="The version; by default the newest.")
 @server_option
 @format_option
 def show(subject: str, version: int | None, server: Address, output: OutputFormat) -> None:
@@ -100,7 +100,7 @@ def show(subject: str, version: int | None, server: Address, output: OutputForma
 
 
 @schema.command("import")
-@click.argument("url", help="The other registry, such as https://registry:8081, or https://USER@registry to log in.")
+@argument("url", help="The other registry, such as https://registry:8081, or https://USER@registry to log in.")
 @click.option("--password-file", metavar="FILE", help="Read that user's password from this file; - is standard input.")
 @click.option(
     "--ca",

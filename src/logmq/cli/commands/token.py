@@ -8,14 +8,14 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
-from logmq.cli.options import OutputFormat, Quantity, format_option, show_time
+from logmq.cli.options import OutputFormat, Quantity, argument, format_option, show_time
 from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.replies import TokenSummary
 from logmq.config import parse_duration
 
-_name = click.argument("name", help="The token's name.")
+_name = argument("name", help="The token's name.")
 _user = click.option("--user", "-u", metavar="USER", help="The token's owner; by default the logged-in user.")
 
 

@@ -12,7 +12,7 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
-from logmq.cli.options import PATH, OutputFormat, ask_to_delete, format_option, show_time, yes_option
+from logmq.cli.options import PATH, OutputFormat, argument, ask_to_delete, format_option, show_time, yes_option
 from logmq.cli.passwords import new_password
 from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_name = click.argument("name", metavar="USER", help="The user's name.")
+_name = argument("name", metavar="USER", help="The user's name.")
 _password_file = click.option(
     "--password-file", metavar="FILE", help="Read the password from the first line of this file; - is standard input."
 )

@@ -21,7 +21,7 @@ from logmq.api.tasks import Changes, Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
 from logmq.cli.job_command import JobCommand, Result, environment_of
-from logmq.cli.options import CountParameter, Quantity, parse_seconds
+from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
 from logmq.cli.standard_output import is_output_closed
 from logmq.cli.terminal import visible_text
 from logmq.client.address import Address
@@ -52,7 +52,7 @@ class WorkOptions:
 
 @click.command(context_settings={"show_default": False})
 @topic_argument
-@click.argument("command", nargs=-1, required=True, help="The program to run and its arguments, after --.")
+@argument("command", nargs=-1, required=True, help="The program to run and its arguments, after --.")
 @click.option("--group", "-g", required=True, metavar="GROUP", help="The group whose workers share the jobs.")
 @click.option(
     "--concurrency",

@@ -254,8 +254,6 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             return self._parse(head) and (not rest or self._parse(rest))
         if has_body(self.headers):
             self._refuse(MalformedRequest("a WebSocket handshake must not have a body"))
-        elif self.parser.get_method() != b"GET":
-            self._refuse(MalformedRequest("a WebSocket handshake must be a GET request"))
         elif not self._is_busy():
             self._become_websocket()
         else:
@@ -273,7 +271,6 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             "query_string": query,
             "extensions": {PEER: self._certificate},
         }
-        del scope["method"]
         connections = cast(set[asyncio.BaseProtocol], self.connections)
 
         def on_lost(socket: asyncio.BaseProtocol) -> None:

@@ -65,6 +65,9 @@ class SocketConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the application, unless the handshake is invalid."""
         self.transport = cast(asyncio.Transport, transport)
+        if self._scope.pop("method") != "GET":
+            self._response = self._protocol.reject(HTTPStatus.METHOD_NOT_ALLOWED, "A WebSocket begins with GET.\n")
+            self._response.headers["Allow"] = "GET"
         if self._response.status_code != HTTPStatus.SWITCHING_PROTOCOLS:
             self._refuse(self._response)
             return

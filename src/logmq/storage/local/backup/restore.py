@@ -86,7 +86,7 @@ class Outcome(Struct, frozen=True):
     problems: list[str]
     """What is wrong with objects."""
     lost: list[DamagedRange]
-    has_expired: bool
+    has_expired: bool = False
     """Whether bytes are missing because the point expired while it was read."""
 
     def findings(self) -> list[str]:

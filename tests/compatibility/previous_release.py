@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -18,6 +19,7 @@ from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.compatibility.moved_names import update_imports
 from tests.needs import ROOT, why_missing
 
 PUBLIC_BEHAVIOUR = (
@@ -40,15 +42,21 @@ def check_out_with_todays_source(commit: str, directory: Path) -> None:
     with tarfile.open(fileobj=BytesIO(archive)) as files:
         files.extractall(directory, filter="data")
     (directory / "src").symlink_to(ROOT / "src")
+    for path in (directory / "tests").rglob("*.py"):
+        update_imports(path)
+    shutil.copy(ROOT / "tests" / "quick_processes.py", directory / "tests")  # it preloads today's modules
 
 
-def known_differences(commit: str) -> list[str]:
-    """The ids of the tests that are expected to fail."""
+def allow_known_differences(commit: str, directory: Path) -> list[str]:
+    """Adapt the checked-out tests, and return the tests and files to leave out."""
     releases = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
     tests = []
     for difference in releases.get(commit[:8], []):
         print(f"Known difference: {difference['reason']}", flush=True)
-        tests += difference["tests"]
+        tests += difference.get("tests", [])
+        for name in difference.get("files", []):
+            path = directory / name
+            path.write_text(path.read_text().replace(*difference["replace"]))
     return tests
 
 
@@ -64,7 +72,8 @@ def main() -> int:
     with TemporaryDirectory(prefix="logmq-release-") as directory:
         check_out_with_todays_source(arguments.commit, Path(directory))
         command = [sys.executable, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long and not alone"]
-        command += [f"--deselect={test}" for test in known_differences(arguments.commit)]
+        for test in allow_known_differences(arguments.commit, Path(directory)):
+            command.append(f"--deselect={test}" if "::" in test else f"--ignore={test}")
         command += [path for path in PUBLIC_BEHAVIOUR if Path(directory, path).exists()]
         return subprocess.call([*command, *arguments.pytest_arguments], cwd=directory)
 

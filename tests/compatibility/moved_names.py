@@ -1,0 +1,55 @@
+"""Lets the tests of an earlier release find internal names that have moved since, which they use to set up brokers.
+
+Imports of public names are left alone: those must not move.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections import defaultdict
+from difflib import get_close_matches
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+
+from tests.needs import ROOT
+
+PUBLIC_MODULES = ("logmq", "logmq.celery", "logmq.client", "logmq.django", "logmq.errors", "logmq.testing")
+
+
+def update_imports(path: Path) -> None:
+    """Rewrite a file's imports. A name that is gone is left out, so that only the tests that use it fail."""
+    source = path.read_text()
+    lines = source.split("\n")
+    for node in reversed(ast.parse(source).body):
+        if isinstance(node, ast.ImportFrom) and node.module.startswith("logmq.") and node.module not in PUBLIC_MODULES:
+            homes = {ast.unparse(alias): _home(node.module, alias.name) for alias in node.names}
+            lines[node.lineno - 1 : node.end_lineno] = [
+                f"from {home} import {name}" for name, home in homes.items() if home
+            ]
+    path.write_text("\n".join(lines))
+
+
+@cache
+def _home(module: str, name: str) -> str | None:
+    """The module that has a name today: the same as before, or else the nearest that defines it."""
+    try:
+        if hasattr(import_module(module), name):
+            return module
+    except ModuleNotFoundError:
+        pass
+    nearest = get_close_matches(module, _definitions()[name], n=1, cutoff=0)
+    return nearest[0] if nearest else None
+
+
+@cache
+def _definitions() -> dict[str, list[str]]:
+    modules = defaultdict(list)
+    for path in sorted((ROOT / "src").rglob("*.py")):
+        module = ".".join(path.relative_to(ROOT / "src").with_suffix("").parts).removesuffix(".__init__")
+        package, _, own_name = module.rpartition(".")
+        modules[own_name].append(package)
+        for name in re.findall(r"^(?:class |def |async def )?(\w+)(?:[(:]| =)", path.read_text(), re.MULTILINE):
+            modules[name].append(module)
+    return modules

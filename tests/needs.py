@@ -1,7 +1,6 @@
 """What a test may need besides Python, make and a POSIX shell with its basic utilities.
 
-A test declares these with `@pytest.mark.needs("curl", "jq")`. A fixture that is named after one of them, such as
-`etcd`, declares it for all tests that use it. `selection.py` acts on the declarations.
+A test declares these with `@pytest.mark.needs("curl", "jq")`. `selection.py` acts on the declarations.
 """
 
 from __future__ import annotations
@@ -23,6 +22,9 @@ DURABLE_STREAMS = Path(os.environ.get("DURABLE_STREAMS_DIR") or _CACHE / "logmq-
 DJANGO_ENVIRONMENT = Path(os.environ.get("DJANGO_TESTS_DIR") or _CACHE / "logmq-django")
 HAS_DJANGO_6 = int(version("django").split(".")[0]) >= 6
 LIBFAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+
+SERVER_FIXTURES = {"etcd", "seaweed"}
+"""A test that uses one of these fixtures needs what it is named after, without a mark."""
 
 
 @cache

@@ -12,7 +12,7 @@ import textwrap
 from collections import Counter
 
 import pytest
-from tests.needs import CHECKS, why_missing
+from tests.needs import CHECKS, SERVER_FIXTURES, why_missing
 
 _LEFT_OUT = "left to `make test-extra`: "
 
@@ -26,7 +26,7 @@ def needs_of(item) -> list[str]:
     names = {name for mark in item.iter_markers("needs") for name in mark.args}
     if unknown := names - CHECKS.keys():
         raise pytest.UsageError(f"{item.nodeid} needs {sorted(unknown)}, which tests/needs.py does not know")
-    return sorted(names | (CHECKS.keys() & item.fixturenames))
+    return sorted(names | SERVER_FIXTURES.intersection(item.fixturenames))
 
 
 def _why_extra(item) -> str:

@@ -402,7 +402,7 @@ KAFKA_REQUEST_ITEMS_MAX = 250_000
 broker has by default. A request with more ends its connection."""
 
 KAFKA_TAGGED_FIELDS_MAX = 1000
-"""Unknown tagged fields in a row, which the event loop skips one by one. Known clients send none."""
+"""Tagged fields in a request's header, which the event loop skips one by one. Known clients send none."""
 
 DESCRIBED_PARTITIONS_MAX = 2000
 """Partitions in one answer to DescribeTopicPartitions, which the client continues from there. Kafka's default."""

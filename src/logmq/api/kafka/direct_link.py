@@ -16,7 +16,6 @@ import os
 import select
 import socket
 import ssl
-import struct
 import sys
 import traceback
 from collections.abc import Callable
@@ -25,7 +24,7 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from logmq.api.kafka.fields import after_tags
+from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.link import (
     CLIENT_ID,
     RESPONSE_HEAD,
@@ -43,6 +42,7 @@ from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.clock import monotonic
 from logmq.limits import KIB
+from logmq.wire.kafka_reader import MalformedMessage
 
 REST_S = 5.0
 """For how long calls are left to the event loop after a failure."""
@@ -95,8 +95,8 @@ class DirectLink:
         """The response to a request. Raises: as `exchange`."""
         data = self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
         try:
-            return api.response.read(data, after_tags(data, 0))[0]
-        except (IndexError, struct.error):
+            return api.response.read(response_reader(data))
+        except MalformedMessage:
             raise self.malformed() from None
 
     def malformed(self) -> ConnectionLost:

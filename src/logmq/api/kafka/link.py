@@ -18,13 +18,14 @@ from pathlib import Path
 from typing import Any, Protocol, cast
 from weakref import WeakKeyDictionary
 
-from logmq.api.kafka.fields import after_tags
+from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
 from logmq.api.kafka.watchdog import Wait, Watchdog
 from logmq.client.address import Address, Login
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
 from logmq.clock import monotonic
+from logmq.wire.kafka_reader import MalformedMessage
 
 CLIENT_ID = "logmq-python"
 _HEAD = struct.Struct(">ihhih")
@@ -109,8 +110,8 @@ class KafkaLink(asyncio.Protocol):
         """The response to a request. Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation."""
         data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
         try:
-            return api.response.read(data, after_tags(data, 0))[0]
-        except (IndexError, struct.error):
+            return api.response.read(response_reader(data))
+        except MalformedMessage:
             raise self.wrong_protocol() from None
 
     async def log_in(self, login: Login, timeout_s: float) -> None:

@@ -15,7 +15,8 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from logmq.api.kafka.fields import INT32, STRING, after_tags, array, read_unsigned, structure, unsigned
+from logmq.api.kafka.fields import INT32, STRING, array, response_reader, structure
+from logmq.wire.kafka_writer import uvarint
 
 PRODUCE_KEY, PRODUCE_VERSION = 0, 12
 
@@ -49,11 +50,11 @@ def produce_request(
 ) -> bytes:
     """The request for some topics, each with the index and the batch of some partitions."""
     limits = _LIMITS.pack(_ALL_REPLICAS, int(timeout_s * 1000))
-    parts = [b"\x00", _string(transactional_id), limits, unsigned(len(batches) + 1)]
+    parts = [b"\x00", _string(transactional_id), limits, uvarint(len(batches) + 1)]
     for topic, partitions in batches.items():
-        parts += _string(topic), unsigned(len(partitions) + 1)
+        parts += _string(topic), uvarint(len(partitions) + 1)
         for index, batch in partitions:
-            parts += _INDEX.pack(index), unsigned(len(batch) + 1), batch, b"\x00"
+            parts += _INDEX.pack(index), uvarint(len(batch) + 1), batch, b"\x00"
         parts.append(b"\x00")
     parts.append(b"\x00")
     return b"".join(parts)
@@ -71,7 +72,7 @@ class PreparedProduce:
 
     def request(self, batch: bytes) -> bytes:
         """The request for a batch."""
-        return b"".join((self._head, unsigned(len(batch) + 1), batch, _AFTER_LAST_BATCH))
+        return b"".join((self._head, uvarint(len(batch) + 1), batch, _AFTER_LAST_BATCH))
 
     def stored_offset(self, response: bytes) -> int | None:
         """The `first_offset` of the result; None unless the batch was stored. Raises: struct.error."""
@@ -86,21 +87,19 @@ def _first_offset(base_offset: int, log_start_offset: int) -> int:
 
 
 def produce_results(data: bytes) -> list[ProduceResult]:
-    """The results in a response. Raises: IndexError or struct.error, if it is malformed."""
+    """The results in a response. Raises: MalformedMessage."""
+    reader = response_reader(data)
     results = []
-    topic_count, position = read_unsigned(data, after_tags(data, 0))
-    for _ in range(topic_count - 1):
-        topic, position = STRING.read(data, position)
-        count, position = read_unsigned(data, position)
-        for _ in range(count - 1):
-            index, code, offset, log_start_offset = _RESULT.unpack_from(data, position)
-            position += _RESULT.size
-            if data.startswith(_NO_ERRORS, position):
-                reason, position = "", position + len(_NO_ERRORS)
+    for _ in reader.array():
+        topic = STRING.read(reader)
+        for _ in reader.array():
+            index, code, offset, log_start_offset = reader.unpack(_RESULT)
+            if data.startswith(_NO_ERRORS, reader.position):
+                reader.skip(len(_NO_ERRORS))
+                reason = ""
             else:
-                errors, position = _ERRORS.read(data, position)
-                reason = errors.reason
+                reason = _ERRORS.read(reader).reason
             first_offset = _first_offset(offset, log_start_offset)
             results.append(ProduceResult(topic, index, code, reason, first_offset, log_start_offset < -1))
-        position = after_tags(data, position)
+        reader.skip_tags()
     return results

@@ -22,6 +22,7 @@ from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.clock import monotonic
+from logmq.wire.kafka_reader import MalformedMessage
 
 _POLL_S = 0.005
 _HANDOVER_MAX_S = 1.0
@@ -100,6 +101,6 @@ class DirectSender:
             if (offset := prepared.stored_offset(response)) is not None:
                 return offset
             attempt.failure = produce_results(response)[0]
-        except (IndexError, struct.error):
+        except (MalformedMessage, struct.error):
             attempt.failure = link.malformed()
         return None

@@ -15,7 +15,6 @@ If that attempt fails, is interrupted or keeps them waiting, the sender takes it
 from __future__ import annotations
 
 import asyncio
-import struct
 from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
@@ -43,6 +42,7 @@ from logmq.errors import LogMQError, UnknownPartition
 from logmq.limits import KIB, MIB
 from logmq.records import frames
 from logmq.records.records import varint_at
+from logmq.wire.kafka_reader import MalformedMessage
 
 _BATCH_SIZE_MAX = 768 * KIB
 _BATCH_COUNT_MAX = 8_000
@@ -152,7 +152,7 @@ class _Request:
     def set_result(self, response: bytes) -> None:
         try:
             results = {self.sent[one.topic, one.partition]: one for one in produce_results(response)}
-        except (LookupError, struct.error):
+        except (KeyError, MalformedMessage):
             self.set_exception(self._link.wrong_protocol())
         else:
             self._sender._answered(self.lanes, results)

@@ -13,8 +13,8 @@ from functools import cache
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from logmq.protocols.kafka.packing import count_of, uvarint
 from logmq.protocols.kafka.schemas import SchemaField, fields_of
+from logmq.wire.kafka_writer import array_of, bytes_of, string_of, uvarint
 
 Fields: TypeAlias = Mapping[str, Any]
 
@@ -122,34 +122,22 @@ def _tags(tagged: Sequence[tuple[int, str, Encode, bytes | None]], fields: Field
 
 
 def _field(field: SchemaField, flexible: bool) -> Encode:
-    one = _message(field.nested) if field.nested else _VALUES.get(field.kind) or _sized(field.kind, flexible)
+    one = _item(field, flexible)
     if field.is_array:
-        return _array(one, flexible)
+        return lambda values: array_of(one, values, flexible)
     if field.nested and field.nullable and field.tag is None:
         return lambda value: _NULL if value is None else _NOT_NULL + one(value)
     return one
 
 
-def _array(one: Encode, flexible: bool) -> Encode:
-    def encode_array(values: Sequence[Any] | None) -> bytes:
-        if values is None:
-            return count_of(-1, flexible)
-        return count_of(len(values), flexible) + b"".join([one(value) for value in values])
-
-    return encode_array
-
-
-def _sized(kind: str, flexible: bool) -> Encode:
-    """Text or bytes with the length in front."""
-    pack_length = _I16 if kind == "string" else _I32
-
-    def encode_sized(value: str | bytes | None) -> bytes:
-        if value is None:
-            return b"\0" if flexible else pack_length(-1)
-        data = value.encode() if isinstance(value, str) else value
-        return (uvarint(len(data) + 1) if flexible else pack_length(len(data))) + data
-
-    return encode_sized
+def _item(field: SchemaField, flexible: bool) -> Encode:
+    """The encoder of a field's value, or of each item if it is an array."""
+    if field.nested:
+        return _message(field.nested)
+    if field.kind in _VALUES:
+        return _VALUES[field.kind]
+    write = string_of if field.kind == "string" else bytes_of
+    return lambda value: write(value, flexible)
 
 
 def _boolean(value: bool) -> bytes:

@@ -21,6 +21,7 @@ from msgspec import Struct
 from logmq.errors import LogMQError
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KAFKA_TAGGED_FIELDS_MAX, KIB, MIB
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
+from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 
 _SIZE = struct.Struct(">i")
 _PREFIX = struct.Struct(">ih")
@@ -39,6 +40,8 @@ _GATHERED_SIZE_MAX = 256 * KIB
 _SPARE_COUNT_MAX = 8
 _SPARE_SIZE_MAX = 2 * MIB
 """The number and size of the pooled buffers: by default, a client has up to five requests of 1 MiB in flight."""
+_LARGE_PIECE_SIZE = 64 * KIB
+"""From this size on, sending a piece separately is cheaper than copying it."""
 
 
 class BadFrame(LogMQError):
@@ -235,41 +238,20 @@ def parse(data: bytes | bytearray) -> Frame:
     client_id = data[_HEADER_SIZE:position].decode("utf-8", "replace")
     api = APIS.get(key)
     if api is not None and api.flexible_since <= version <= api.max_version:
-        position = skip_tags(data, position)
+        position = _after_header_tags(data, position)
     return Frame(key, version, correlation_id, client_id, data, position)
 
 
-def skip_tags(data: bytes | bytearray, position: int) -> int:
-    """The position after the tagged fields at `position` (KIP-482). Raises: BadFrame."""
+def _after_header_tags(data: bytes | bytearray, position: int) -> int:
+    """Raises: BadFrame."""
+    if position < len(data) and not data[position]:  # none, as from all known clients: this saves making a reader
+        return position + 1
+    reader = KafkaReader(data, position, KAFKA_TAGGED_FIELDS_MAX)
     try:
-        if not data[position]:  # none, as from all known clients
-            return position + 1
-        count, position = uvarint_at(data, position)
-        if count > min(len(data) - position, KAFKA_TAGGED_FIELDS_MAX):
-            raise BadFrame(f"a request cannot have {count} tagged fields")
-        for _ in range(count):
-            _, position = uvarint_at(data, position)
-            size, position = uvarint_at(data, position)
-            position += size
-            if position > len(data):
-                raise BadFrame("a tagged field reaches beyond its request")
-    except IndexError:
-        raise BadFrame("a request ends within its header") from None
-    return position
-
-
-def uvarint_at(data: bytes | bytearray, position: int) -> tuple[int, int]:
-    """The varint of at most 32 bits at `position`, and the position after it. Raises: BadFrame, IndexError."""
-    value = shift = 0
-    while True:
-        byte = data[position]
-        position += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value, position
-        shift += 7
-        if shift > 28:
-            raise BadFrame("a number has too many bytes")
+        reader.skip_tags()
+    except MalformedMessage as error:
+        raise BadFrame(f"invalid tagged fields in a request's header: {error}") from error
+    return reader.position
 
 
 def respond(frame: Frame, body: bytes) -> bytes:
@@ -283,3 +265,20 @@ def response_header(frame: Frame, body_size: int) -> bytes:
     if api is not None and frame.key != API_VERSIONS and frame.version >= api.flexible_since:
         return _RESPONSE.pack(body_size + 5, frame.correlation_id) + b"\x00"
     return _RESPONSE.pack(body_size + 4, frame.correlation_id)
+
+
+def gathered(frame: Frame, parts: list[bytes]) -> list[bytes]:
+    """Join small pieces, keep large ones as they are, and put the header in place of the first."""
+    size = sum(map(len, parts))
+    parts[0] = response_header(frame, size)
+    if size < _LARGE_PIECE_SIZE:
+        return [b"".join(parts)]
+    pieces: list[bytes] = []
+    small: list[bytes] = []
+    for part in parts:
+        if len(part) < _LARGE_PIECE_SIZE:
+            small.append(part)
+        else:
+            pieces += (b"".join(small), part)
+            small = []
+    return [*pieces, b"".join(small)]

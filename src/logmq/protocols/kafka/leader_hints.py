@@ -14,7 +14,7 @@ import struct
 
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
-from logmq.protocols.kafka.packing import string_of, uvarint
+from logmq.wire.kafka_writer import string_of, uvarint
 
 _I32 = struct.Struct(">i")
 _LEADER = struct.Struct(">ii")

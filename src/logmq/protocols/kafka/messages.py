@@ -6,7 +6,6 @@ A handler has the same code for all versions of its API. It reads fields that ol
 
 from __future__ import annotations
 
-import struct
 from functools import cache
 from typing import Any
 
@@ -14,11 +13,10 @@ from kio.serial import entity_reader
 
 from logmq.errors import LogMQError
 from logmq.protocols.kafka.encoding import Fields, encode
-from logmq.protocols.kafka.framing import BadFrame
 from logmq.protocols.kafka.request_bounds import check_bounds
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 
-__all__ = ["Fields", "MalformedKafkaRequest", "check_request", "read_request", "write_response"]
+__all__ = ["Fields", "MalformedKafkaRequest", "read_request", "write_response"]
 
 
 class MalformedKafkaRequest(LogMQError):
@@ -39,14 +37,6 @@ def read_request(key: int, version: int, data: bytes | bytearray, position: int)
     except Exception as error:  # kio raises many kinds, which all mean the same here
         raise MalformedKafkaRequest(f"API {key} version {version}: {error}") from error
     return request
-
-
-def check_request(key: int, version: int, data: bytes | bytearray, position: int) -> None:
-    """Check the bounds of a request that is decoded by hand. Raises: MalformedKafkaRequest."""
-    try:
-        check_bounds(request_schema(key, version), bytes(data), position)
-    except (BadFrame, IndexError, struct.error) as error:
-        raise MalformedKafkaRequest(f"API {key} version {version}: {error}") from error
 
 
 def write_response(key: int, version: int, fields: Fields) -> bytes:

@@ -24,10 +24,10 @@ from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.errors import code_of
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.leader_hints import LeaderHints
-from logmq.protocols.kafka.packing import count_of, string_of
 from logmq.protocols.kafka.plain import reported_offset
 from logmq.protocols.kafka.produce_request import TopicData
 from logmq.storage.engine import Appended, AppendResult
+from logmq.wire.kafka_writer import count_of, string_of
 
 _FLEXIBLE = 9
 _HINTS_SINCE = 10

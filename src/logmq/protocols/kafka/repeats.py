@@ -15,7 +15,8 @@ from typing import Any
 
 from logmq.model import Octets
 from logmq.protocols.kafka.api import PRODUCE
-from logmq.protocols.kafka.framing import BadFrame, Frame, uvarint_at
+from logmq.protocols.kafka.framing import Frame
+from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 
 _HEAD = struct.Struct(">ihhi")
 _LENGTH = struct.Struct(">i")
@@ -75,10 +76,12 @@ def _records_in(data: bytes | bytearray, position: int, version: int) -> Octets 
             return None
     else:
         end -= len(_EMPTY_TAGS)
+        reader = KafkaReader(data, position, 0)
         try:
-            length, begin = uvarint_at(data, position)
-        except (BadFrame, IndexError):
+            length = reader.length()
+        except MalformedMessage:
             return None
-        if begin + length - 1 != end or not data.endswith(_EMPTY_TAGS):
+        begin = reader.position
+        if begin + length != end or not data.endswith(_EMPTY_TAGS):
             return None
     return data[begin:end] if end - begin < _COPIED_SIZE_MAX else memoryview(data)[begin:end]

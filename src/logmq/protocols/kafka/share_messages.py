@@ -25,10 +25,12 @@ from typing import TypeAlias
 from kio.schema.errors import ErrorCode
 from msgspec import Struct
 
+from logmq.limits import KAFKA_REQUEST_ITEMS_MAX
 from logmq.protocols.kafka.api import SHARE_FETCH
-from logmq.protocols.kafka.framing import BadFrame, Frame, skip_tags, uvarint_at
+from logmq.protocols.kafka.framing import Frame, gathered
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
-from logmq.protocols.kafka.packing import gathered, string_of, uvarint
+from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
+from logmq.wire.kafka_writer import string_of, uvarint
 
 RENEW_SINCE = 2
 
@@ -37,7 +39,8 @@ _LIMITS = struct.Struct(">iiiii")
 _RANGE = struct.Struct(">qq")
 _I16 = struct.Struct(">h")
 _ACQUIRED = struct.Struct(">qqhx")
-_ID_SIZE = 16
+_ID = struct.Struct("16s")
+_BOOL = struct.Struct("?")
 _NO_ERROR = b"\x00\x00\x00"
 _NO_LEADER = struct.pack(">iix", -1, -1)
 
@@ -85,64 +88,56 @@ Answers: TypeAlias = dict[bytes, dict[int, PartitionAnswer]]
 
 def parse_request(frame: Frame) -> ShareRequest:
     """Decode a request. Raises: MalformedKafkaRequest."""
+    reader = KafkaReader(frame.data, frame.position, KAFKA_REQUEST_ITEMS_MAX)
     try:
-        return _parse(bytes(frame.data), frame.position, frame.key == SHARE_FETCH, frame.version >= RENEW_SINCE)
-    except (struct.error, IndexError, ValueError, BadFrame) as error:
+        return _read_request(reader, frame.key == SHARE_FETCH, frame.version >= RENEW_SINCE)
+    except MalformedMessage as error:
         raise MalformedKafkaRequest(f"API {frame.key} version {frame.version}: {error}") from error
 
 
-def _parse(data: bytes, position: int, is_fetch: bool, has_renew: bool) -> ShareRequest:
-    group, position = _bytes_at(data, position)
-    member, position = _bytes_at(data, position)
-    request = ShareRequest(group.decode(), member.decode(), *_I32.unpack_from(data, position))
-    position += _I32.size
+def _read_request(reader: KafkaReader, is_fetch: bool, has_renew: bool) -> ShareRequest:
+    group = reader.string() or ""
+    member = reader.string() or ""
+    (epoch,) = reader.unpack(_I32)
+    request = ShareRequest(group, member, epoch)
     if is_fetch:
-        request.wait_ms, request.size_min, request.size_max, request.count_max, _ = _LIMITS.unpack_from(data, position)
-        position += _LIMITS.size + has_renew  # the acquire mode makes no difference: the count is never exceeded
+        request.wait_ms, request.size_min, request.size_max, request.count_max, _ = reader.unpack(_LIMITS)
+    if is_fetch and has_renew:
+        reader.skip(1)  # the acquire mode makes no difference: the count is never exceeded
     if has_renew:
-        request.is_renew = bool(data[position])
-        position += 1
-    count, position = _count_at(data, position)
-    for _ in range(count):
-        position = _parse_topic(data, position, request)
-    count, position = _count_at(data, position) if is_fetch else (0, position)
-    for _ in range(count):
-        indexes = request.forgotten.setdefault(data[position : position + _ID_SIZE], [])
-        index_count, position = _count_at(data, position + _ID_SIZE)
-        indexes += struct.unpack_from(f">{index_count}i", data, position)
-        position = skip_tags(data, position + index_count * _I32.size)
-    skip_tags(data, position)
+        (request.is_renew,) = reader.unpack(_BOOL)
+
+    for _ in reader.array(nullable=False):
+        _read_topic(reader, request)
+    if is_fetch:
+        for _ in reader.array(nullable=False):
+            _read_forgotten_topic(reader, request)
+    reader.skip_tags()
     return request
 
 
-def _parse_topic(data: bytes, position: int, request: ShareRequest) -> int:
-    partitions = request.topics.setdefault(data[position : position + _ID_SIZE], {})
-    count, position = _count_at(data, position + _ID_SIZE)
-    for _ in range(count):
-        batches = partitions.setdefault(_I32.unpack_from(data, position)[0], [])
-        batch_count, position = _count_at(data, position + _I32.size)
-        for _ in range(batch_count):
-            first, last = _RANGE.unpack_from(data, position)
-            types, position = _bytes_at(data, position + _RANGE.size)
-            batches.append((first, last, types))
-            position = skip_tags(data, position)
+def _read_topic(reader: KafkaReader, request: ShareRequest) -> None:
+    (topic_id,) = reader.unpack(_ID)
+    partitions = request.topics.setdefault(topic_id, {})
+    for _ in reader.array(nullable=False):
+        (index,) = reader.unpack(_I32)
+        batches = partitions.setdefault(index, [])
+        for _ in reader.array(nullable=False):
+            first, last = reader.unpack(_RANGE)
+            start = reader.skip(len(reader.array()))  # the types, of one byte each
+            batches.append((first, last, bytes(reader.data[start : reader.position])))
             request.has_acks = True
-        position = skip_tags(data, position)
-    return skip_tags(data, position)
+            reader.skip_tags()
+        reader.skip_tags()
+    reader.skip_tags()
 
 
-def _count_at(data: bytes, position: int) -> tuple[int, int]:
-    count, position = uvarint_at(data, position)
-    if not 0 < count <= len(data) - position:
-        raise ValueError("an array is null, or reaches beyond its request")
-    return count - 1, position
-
-
-def _bytes_at(data: bytes, position: int) -> tuple[bytes, int]:
-    """Null is empty. If the bytes reach beyond the request, reading the next field fails."""
-    size, position = uvarint_at(data, position)
-    end = position + max(0, size - 1)
-    return data[position:end], end
+def _read_forgotten_topic(reader: KafkaReader, request: ShareRequest) -> None:
+    (topic_id,) = reader.unpack(_ID)
+    indexes = request.forgotten.setdefault(topic_id, [])
+    for _ in reader.array(nullable=False):
+        indexes += reader.unpack(_I32)
+    reader.skip_tags()
 
 
 def pack_response(

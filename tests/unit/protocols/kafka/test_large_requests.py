@@ -20,8 +20,8 @@ from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.dispatch import answer
 from logmq.protocols.kafka.framing import BadFrame, Frames
 from logmq.protocols.kafka.messages import MalformedKafkaRequest, read_request
-from logmq.protocols.kafka.packing import uvarint
 from logmq.protocols.kafka.produce_request import TooManyItems, read_produce
+from logmq.wire.kafka_writer import uvarint
 
 _ITEM_COUNT = 1000
 _ITEM_COUNTS = {"metadata": 2500}
@@ -114,5 +114,5 @@ def test_tagged_fields_count_as_items():
 
 
 def test_the_tagged_fields_of_a_header_are_limited():
-    with pytest.raises(BadFrame, match="1001 tagged fields"):
+    with pytest.raises(BadFrame, match="more than 1000 items"):
         produce_frame(9, tagged_fields(1001))

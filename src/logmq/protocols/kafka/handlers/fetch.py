@@ -31,19 +31,19 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE, Answer, read_in_thread
 from logmq.protocols.kafka.errors import check_epoch, code_of
-from logmq.protocols.kafka.framing import Frame
+from logmq.protocols.kafka.framing import Frame, gathered
 from logmq.protocols.kafka.gaps import LATE_S, has_records, without_gaps
 from logmq.protocols.kafka.leader_hints import LeaderHints
 from logmq.protocols.kafka.messages import read_request
 from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
-from logmq.protocols.kafka.packing import count_of, gathered, string_of
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name
 from logmq.records import batches
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Aborted, Chunk
 from logmq.turns import Turns
+from logmq.wire.kafka_writer import count_of, string_of
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -35,9 +35,9 @@ from logmq.protocols.kafka.dispatch import read
 from logmq.protocols.kafka.errors import code_of
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.named_topics import is_unknown
-from logmq.protocols.kafka.packing import count_of, string_of
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.kafka_writer import count_of, string_of
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

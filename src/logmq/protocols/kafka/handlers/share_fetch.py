@@ -29,7 +29,6 @@ from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE
 from logmq.protocols.kafka.errors import ApiError, UnknownTopicId, share_code
 from logmq.protocols.kafka.framing import Frame
-from logmq.protocols.kafka.messages import check_request
 from logmq.protocols.kafka.plain import at_last_bytes
 from logmq.protocols.kafka.share_messages import (
     AckBatch,
@@ -56,7 +55,7 @@ _OUTCOMES = (Outcome.DONE, Outcome.DONE, Outcome.RETRY, Outcome.REJECT, Outcome.
 async def handle_frame(frame: Frame, context: KafkaContext) -> list[bytes]:
     """Apply the acknowledgements, then wait for jobs. Durability: the acknowledgements are stored when it returns."""
     is_large = len(frame.data) > LARGE_REQUEST_SIZE
-    request = await asyncio.to_thread(_parse_large, frame) if is_large else parse_request(frame)
+    request = await asyncio.to_thread(parse_request, frame) if is_large else parse_request(frame)
     try:
         session = _session_of(request, frame.key == SHARE_FETCH, context)
         answers = await _Exchange(frame.key, request, session, context).run()
@@ -65,11 +64,6 @@ async def handle_frame(frame: Frame, context: KafkaContext) -> list[bytes]:
     lock_ms, bucket = context.broker.queues.settings_of(request.group).lock_ms, context.session.rates.fetch
     throttle_time_ms = bucket.delay_ms() if bucket is not None and frame.key == SHARE_FETCH else 0
     return pack_response(frame, None, lock_ms, answers, throttle_time_ms)
-
-
-def _parse_large(frame: Frame) -> ShareRequest:
-    check_request(frame.key, frame.version, frame.data, frame.position)
-    return parse_request(frame)
 
 
 def _session_of(request: ShareRequest, is_fetch: bool, context: KafkaContext) -> ShareSession:

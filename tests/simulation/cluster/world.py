@@ -24,6 +24,7 @@ _TIMEOUT_S = 5.0
 class World:
     """The stored keys and objects. Its methods work at once and without faults."""
 
+    identity: str = "0" * 16
     revision: int = 1
     values: dict[str, StoredValue] = field(default_factory=dict)
     objects: dict[str, bytes] = field(default_factory=dict)
@@ -121,6 +122,7 @@ class Link:
 
     def __init__(self, world: World, random: Random, faults: Faults) -> None:
         self.world = world
+        self.identity = world.identity
         self.random = random
         self.faults = faults
         self.is_store_cut_off = False

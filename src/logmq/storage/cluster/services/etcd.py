@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from hashlib import sha256
 
 from etcd3aio._protobuf import Compare  # a comparison of a key's revision has no builder
 from etcd3aio.kv import KVService, prefix_range_end
@@ -33,6 +34,7 @@ class EtcdKeys:
     """Created by `connect`."""
 
     def __init__(self, nodes: Nodes, prefix: str) -> None:
+        self.identity = ""
         self._nodes = nodes
         self._prefix = prefix
 
@@ -48,7 +50,7 @@ class EtcdKeys:
 
         async def probe() -> None:
             await nodes.log_in()
-            await keys.get("probe")
+            await keys._identify()
 
         try:
             await nodes.until_one_answers(probe, _START_TIMEOUT_S)
@@ -59,6 +61,12 @@ class EtcdKeys:
             await keys.close()
             raise
         return keys
+
+    async def _identify(self) -> None:
+        """Set `Keys.identity`. Raises: ServiceTimeout."""
+        async with self._nodes.asked() as node:
+            answer = await node.kv.get(self._prefix + "probe", timeout=TIMEOUT_S)
+        self.identity = sha256(f"{answer.header.cluster_id}{self._prefix}".encode()).hexdigest()[:16]
 
     async def close(self) -> None:
         """Close the connections."""

@@ -58,6 +58,9 @@ class Presence(Protocol):
 class Keys(Protocol):
     """Small keys with revisions and transactions (etcd)."""
 
+    identity: str
+    """16 hexadecimal digits that tell these keys from a copy in another etcd cluster, or under another name."""
+
     async def get(self, key: str) -> StoredValue | None:
         """The key, including the effect of every transaction that finished before this call. Raises: ServiceTimeout."""
         ...

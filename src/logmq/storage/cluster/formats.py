@@ -55,6 +55,16 @@ from logmq.storage.engine import Appended, ProducerBatch
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import LogTransactions
 
+FORMAT = 3
+"""The version of these formats. It increases with each change that older brokers cannot read, see upgrade.py.
+
+1   one leader for all lanes, and all lanes in each checkpoint; also meant by a mark without a version
+2   a leader for each lane, whose checkpoints say what its lanes need
+3   the index of old records is in pages, outside the checkpoints
+"""
+OLDEST_FORMAT = 2
+"""The oldest that this version reads. It also writes it for as long as the cluster has brokers that know no other."""
+
 LANE_COUNT = 64
 """The number of lanes over which partitions are spread by their log ids; fixed for the life of a cluster."""
 FIRST_LANE = 0
@@ -72,6 +82,7 @@ DRAINS = "drains/"
 STOPPING = b"stopping"
 SUSPECTS = "suspects/"
 STALLED = "stalled/"
+HOLDS = "holds/"
 MOVED = "moved"
 LANES = "lanes/"
 SECRET = "secret"

@@ -44,6 +44,7 @@ from logmq.storage.cluster.acknowledged import check_keys
 from logmq.storage.cluster.formats import (
     BROKERS,
     CHECKPOINTS,
+    HOLDS,
     LANES,
     PACKS,
     SEGMENTS,
@@ -78,7 +79,7 @@ async def find(keys: Keys, objects: Objects) -> list[str] | None:
     await identity.check(keys, objects)
     await check_keys(keys, objects)
     reach = await _reach(objects, await _heads(keys))
-    if reach is None:
+    if reach is None or await keys.under(HOLDS):
         return None
     reached, given = reach
     return [name for name in names if name not in reached and _is_over(name, given, living)]

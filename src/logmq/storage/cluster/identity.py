@@ -13,15 +13,8 @@ from __future__ import annotations
 
 import json
 
-from logmq.storage.cluster.formats import COUNTERS, LANES, decode_head
+from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
-
-FORMAT = 2
-"""The version of formats.py. It increases with each change that older brokers cannot read.
-
-1   one leader for all lanes, and all lanes in each checkpoint; also meant by a mark without a version
-2   a leader for each lane, whose checkpoints say what its lanes need
-"""
 
 _MARK = "cluster"
 _MARK_SIZE_MAX = 1024
@@ -62,6 +55,22 @@ async def claim(keys: Keys, objects: Objects) -> None:
         await objects.put(_MARK, json.dumps({"cluster_id": await _ours(keys), "format": FORMAT}).encode())
 
 
+async def raise_format(keys: Keys, objects: Objects) -> bool:
+    """Write this version's format into the mark, which keeps older brokers out; returns False if there is no mark.
+
+    Raises: ForeignObjects, ServiceTimeout.
+    """
+    if not await check(keys, objects):
+        return False
+    try:
+        mark = json.loads(await objects.get(_MARK, 0, _MARK_SIZE_MAX))
+    except ObjectMissing:
+        return False
+    if mark["format"] < FORMAT:
+        await objects.put(_MARK, json.dumps(mark | {"format": FORMAT}).encode())
+    return True
+
+
 async def _ours(keys: Keys) -> str | None:
     stored = await keys.get(COUNTERS)
     return None if stored is None else json.loads(stored.value).get("cluster_id")
@@ -79,7 +88,7 @@ async def _theirs(objects: Objects) -> str | None:
         raise ForeignObjects(
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: run the newer LogMQ that began it"
         )
-    if format < FORMAT:
+    if format < OLDEST_FORMAT:
         raise ForeignObjects(
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: copy them into a data directory with the"
             " older LogMQ (logmq migrate to-local), and from there into a new cluster with this one"

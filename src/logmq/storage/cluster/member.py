@@ -108,6 +108,7 @@ class ClusterMember:
 
         Retries while etcd does not answer: it may be electing a leader, as it often is when a broker has died.
         """
+        await self.store.format_gate.advance()
         await self.meta.refresh()
         self._changed()
         await until_answered(self._look)

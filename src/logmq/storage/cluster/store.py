@@ -39,6 +39,7 @@ from logmq.storage.cluster.reader import ExtentReader
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout, StoredValue
 from logmq.storage.cluster.switching import switch_logs
 from logmq.storage.cluster.takeover import load
+from logmq.storage.cluster.upgrade import FormatGate
 from logmq.storage.conversion import Gate
 from logmq.storage.engine import (
     Aborted,
@@ -78,6 +79,7 @@ class ClusterStore:
         """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
         self.metrics = StorageMetrics()
         self.cluster_metrics = ClusterMetrics()
+        self.format_gate = FormatGate(leadership.keys, objects)
         self.partitions = partitions = Partitions(specs)
         self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self)
         self._reader = ExtentReader(partitions, leadership, objects, self.metrics)
@@ -426,6 +428,7 @@ class ClusterStore:
         """See `LogStore.maintain`."""
         if self.failure is None:
             try:
+                await self.format_gate.advance()
                 await self._notes.maintain()
                 await self.maintenance.maintain()
                 self.compaction.begin()

@@ -7,7 +7,18 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT, LANES, STOPPING, Head, decode_head
+from logmq.storage.cluster.formats import (
+    BROKERS,
+    CHANGES,
+    DRAINS,
+    FORMAT,
+    LANE_COUNT,
+    LANES,
+    OLDEST_FORMAT,
+    STOPPING,
+    Head,
+    decode_head,
+)
 from logmq.storage.cluster.services.services import Keys, StoredValue
 from logmq.storage.engine import Node
 
@@ -26,6 +37,8 @@ class Announcement:
     """Whether it tells the offsets of records in compacted logs. Earlier versions count them as if none was missing."""
     answers_suspicion: bool = False
     """Whether it replies when it is suspected of having crashed, see suspicion.py."""
+    format: int = OLDEST_FORMAT
+    """The newest stored format that it knows, see upgrade.py."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +101,8 @@ async def look(keys: Keys) -> ClusterView:
 def announcement(node: Node, version: str, machine: str = "") -> bytes:
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
-    return json.dumps(facts | {"reads_compacted": True, "converts_topics": True, "answers_suspicion": True}).encode()
+    abilities = {"reads_compacted": True, "converts_topics": True, "answers_suspicion": True, "format": FORMAT}
+    return json.dumps(facts | abilities).encode()
 
 
 def announced(stored: StoredValue) -> Announcement:
@@ -102,4 +116,5 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("machine", ""),
         facts.get("reads_compacted", False),
         facts.get("answers_suspicion", False),
+        facts.get("format", OLDEST_FORMAT),
     )

@@ -28,6 +28,9 @@ class Fault(Enum):
     REFUSE = "answered with 503, not passed on"
     CUT = "carried out, the answer lost"
     FREEZE = "held until the fault is another one"
+    NO_ROUTE = "answered with the proxy's own 404"
+    MAINTENANCE = "answered with a web page and status 200"
+    NO_ERROR_BODY = "passed on, but an error loses its body"
 
 
 class HttpProxy:
@@ -103,6 +106,12 @@ class _Handler(BaseHTTPRequestHandler):
             proxy.faults.append(self.path)
             self._reply(503, [("Content-Type", "application/xml")], _SLOW_DOWN)
             return
+        if fault is Fault.NO_ROUTE:
+            self._reply(404, [], b"404 page not found")
+            return
+        if fault is Fault.MAINTENANCE:
+            self._reply(200, [], b"<html><body>Back soon</body></html>")
+            return
         try:
             status, headers, answer = self._pass_on(body)
         except (OSError, HTTPException):  # what is behind is away: so is this
@@ -111,6 +120,9 @@ class _Handler(BaseHTTPRequestHandler):
         if fault is Fault.CUT:
             proxy.faults.append(self.path)
             self.close_connection = True
+            return
+        if fault is Fault.NO_ERROR_BODY and status >= 400:
+            self._reply(status, [], b"")
             return
         self._reply(status, headers, answer)
 

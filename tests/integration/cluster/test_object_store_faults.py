@@ -17,6 +17,8 @@ from tests.integration.cluster.processes import Etcd, Seaweed
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.inspection import orphans
+from logmq.storage.objects.connecting import open_objects
+from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
 
 
 @pytest.fixture
@@ -32,6 +34,51 @@ def brokers(etcd: Etcd, seaweed: Seaweed, proxy: HttpProxy, tmp_path: Path) -> I
     flags = ("--checkpoint-interval-ms=1000",)  # so that these meet with faults too
     with Brokers(tmp_path, etcd.address, f"s3://test/{uuid4().hex}", variables, flags) as brokers:
         yield brokers
+
+
+@pytest.fixture
+async def objects(seaweed: Seaweed, proxy: HttpProxy, monkeypatch: pytest.MonkeyPatch) -> Objects:
+    """A store behind the proxy, with the object `a/1`."""
+    for name, value in (seaweed.variables | {"AWS_ENDPOINT": proxy.endpoint}).items():
+        monkeypatch.setenv(name, value)
+    objects = open_objects(f"s3://test/{uuid4().hex}")
+    await objects.put("a/1", b"x")
+    return objects
+
+
+@pytest.mark.parametrize("fault", [Fault.NO_ROUTE, Fault.MAINTENANCE])
+async def test_a_proxys_own_page_is_not_an_answer_of_the_store(
+    objects: Objects, proxy: HttpProxy, fault: Fault
+) -> None:
+    """No object counts as missing or written, and no listing as empty."""
+    proxy.fault = fault
+    with pytest.raises(ServiceTimeout):
+        await objects.get("a/1", 0, 1)
+    with pytest.raises(ServiceTimeout, match="proxy"):
+        await objects.names("a/")
+    with pytest.raises(ServiceTimeout):
+        await objects.put("a/2", b"x")
+
+
+async def test_a_proxys_404_does_not_confirm_a_deletion(objects: Objects, proxy: HttpProxy) -> None:
+    proxy.fault = Fault.NO_ROUTE
+    with pytest.raises(ServiceTimeout):
+        await objects.delete(["a/1"])
+
+
+async def test_a_store_without_error_codes_can_report_a_missing_object(objects: Objects, proxy: HttpProxy) -> None:
+    proxy.fault = Fault.NO_ERROR_BODY
+    for name in ("a/2", "top"):
+        with pytest.raises(ObjectMissing):
+            await objects.get(name, 0, 1)
+    assert await objects.names("b/") == []
+
+
+async def test_hidden_files_of_other_tools_are_not_listed(objects: Objects, tmp_path: Path) -> None:
+    for store in (objects, open_objects(tmp_path.as_uri())):
+        for name in ("a/1", "a/.DS_Store", "a/.snapshot/1"):
+            await store.put(name, b"x")
+        assert await store.names("a/") == ["a/1"]
 
 
 def test_requests_are_refused_and_answers_lost(brokers: Brokers, proxy: HttpProxy) -> None:

@@ -17,7 +17,7 @@ class ServiceTimeout(Exception):
 
 
 class ObjectMissing(Exception):
-    """There is no object of this name."""
+    """The store itself says that there is no object of this name. It may still be restored later."""
 
 
 class Objects(Protocol):
@@ -32,7 +32,10 @@ class Objects(Protocol):
         ...
 
     async def names(self, prefix: str) -> list[str]:
-        """The names of all objects that begin with `prefix`. Raises: ServiceTimeout."""
+        """The names of all objects that begin with `prefix`, except hidden ones such as `.DS_Store`.
+
+        Other tools may have left objects there too. Raises: ServiceTimeout.
+        """
         ...
 
     async def delete(self, names: Iterable[str]) -> None:

@@ -128,7 +128,8 @@ class DirectoryObjects:
 
     def _names(self, prefix: str) -> list[str]:
         found: list[str] = []
-        for directory, _, files in os.walk(self._path / prefix, onerror=_raise_unless_gone):
+        for directory, children, files in os.walk(self._path / prefix, onerror=_raise_unless_gone):
+            children[:] = [child for child in children if child[0] != "."]  # such as a file server's .snapshot
             parent = Path(directory).relative_to(self._path)
             found += [str(parent / file) for file in files if file[0] != "."]
         self._check_mark()

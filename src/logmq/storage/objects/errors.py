@@ -11,6 +11,9 @@ import re
 _CODE = re.compile(r"<Code>(\w+)</Code>")
 _SYSTEM_WORDS = re.compile(r'message: "([^"]+)"')
 _REFUSING_STATUS = re.compile("401 Unauthorized|403 Forbidden")
+_NOT_FOUND = "404 Not Found"
+_MISSING_CODES = ("NoSuchKey", "BlobNotFound")
+"""S3 and Google use the first, Azure the second."""
 _DUMP = "\n\nDebug source"
 
 _NO_BUCKET = "there is no such bucket: create it, or correct the address"
@@ -22,14 +25,17 @@ _WRONG_REGION = "the bucket is in another region: set AWS_REGION"
 _NO_CREDENTIALS = (
     "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or run where the machine has a role"
 )
+_ARCHIVED = "the object has been archived: restore it, and exclude LogMQ's path from the bucket's lifecycle rules"
 _ADVICE = {
     "AccessDenied": _DENIED,
     "AuthenticationFailed": _WRONG_SECRET,
     "AuthorizationHeaderMalformed": _WRONG_REGION,
     "AuthorizationPermissionMismatch": _DENIED,
+    "BlobArchived": _ARCHIVED,
     "ContainerNotFound": _NO_BUCKET,
     "ExpiredToken": _EXPIRED,
     "InvalidAccessKeyId": _UNKNOWN_KEY,
+    "InvalidObjectState": _ARCHIVED,
     "InvalidToken": _EXPIRED,
     "NoSuchBucket": _NO_BUCKET,
     "PermanentRedirect": _WRONG_REGION,
@@ -40,6 +46,7 @@ _ADVICE = {
 _SIGNS = {
     "169.254.169.254": _NO_CREDENTIALS,  # where cloud machines get their credentials; used if none are set
     "incorrectly configured region": _WRONG_REGION,
+    _NOT_FOUND: "the answer is a 404 without the object store's error code: check the endpoint and any proxy",
 }
 
 
@@ -57,23 +64,33 @@ def explain(error: BaseException) -> str:
     if "HTTP error" in first_line:
         words = _SYSTEM_WORDS.search(dump)
         return f"the object store does not answer ({words[1] if words else 'no answer in time'})"
+    if "invalid path" in first_line:
+        return f"another tool has left an object whose name cannot be listed: delete it ({first_line})"
     return first_line
 
 
-def is_missing_object(error: BaseException) -> bool:
-    """Whether one object is missing, rather than the whole bucket."""
+def code_of(error: BaseException) -> str | None:
+    """The store's code for an error. An answer without one may have come from a proxy."""
     code = _CODE.search(str(error))
-    if code is not None and _ADVICE.get(code[1]) == _NO_BUCKET:
-        return False
-    return isinstance(error, FileNotFoundError) or "404 Not Found" in str(error)
+    return None if code is None else code[1]
+
+
+def is_missing_object(error: BaseException) -> bool:
+    """Whether the store itself says that an object is missing. The client reports every 404 as a missing file."""
+    return code_of(error) in _MISSING_CODES
+
+
+def is_not_found(error: BaseException) -> bool:
+    """Whether the status is 404, whoever sent it: the store, a proxy, or the service that issues credentials."""
+    return isinstance(error, FileNotFoundError) or _NOT_FOUND in str(error)
 
 
 def is_refusal(error: BaseException) -> bool:
     """Whether a request failed because of the credentials, the bucket or the permissions, so that no retry helps."""
     cause = error.__cause__ or error
-    code = _CODE.search(str(cause))
+    code = code_of(cause)
     if code is not None:
-        return code[1] in _ADVICE and code[1] != "SlowDown"
+        return code in _ADVICE and code != "SlowDown"
     return isinstance(cause, PermissionError | NotADirectoryError) or bool(_REFUSING_STATUS.search(str(cause)))
 
 

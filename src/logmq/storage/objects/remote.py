@@ -22,7 +22,7 @@ from logmq.limits import KIB
 from logmq.model import Octets
 from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.objects.credentials import check, without_credentials
-from logmq.storage.objects.errors import explain, is_missing_object, is_past_end
+from logmq.storage.objects.errors import code_of, explain, is_missing_object, is_not_found, is_past_end
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -39,6 +39,7 @@ _MEASURED_SIZE_MIN = 64 * KIB
 """The time of a smaller upload is latency."""
 _BULK_COUNT_MAX = 1000
 _SINGLE_DELETES_MAX = 8
+_NO_OBJECT = "probe/never-written"
 
 _CLIENT: ClientConfig = {"timeout": "1d", "allow_http": True}
 """The client's own timeout is for the whole request, and cannot be turned off."""
@@ -121,11 +122,25 @@ class RemoteObjects:
                     chunks.append(chunk)
                     _note_progress(deadline)
             except (BaseError, OSError) as error:
-                if is_missing_object(error):
+                if await self._is_missing(name, error):
                     raise ObjectMissing(name) from error
                 if not is_past_end(error):
                     raise
         return b"".join(chunks)
+
+    async def _is_missing(self, name: str, error: BaseException) -> bool:
+        """Whether an error means that there is no such object. Raises: the client's errors.
+
+        A proxy without a route answers 404 as well. Some stores send no error code either, so a listing decides then.
+        """
+        if is_missing_object(error):
+            return True
+        if not is_not_found(error):
+            return False
+        async for page in obstore.list(self._store, name.rpartition("/")[0]):
+            if any(one["path"] == name for one in page):
+                return False
+        return True
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""
@@ -134,7 +149,22 @@ class RemoteObjects:
             async for page in obstore.list(self._store, prefix.rstrip("/")):
                 found += [one["path"] for one in page]
                 _note_progress(deadline)
-        return found
+            if not found:
+                await self._check_store_answers(prefix)
+        # The client strips the slash from a folder marker, which then is not below the prefix.
+        return [name for name in found if name.startswith(prefix) and "/." not in f"/{name}"]
+
+    async def _check_store_answers(self, prefix: str) -> None:
+        """Confirm an empty listing: the client makes one of any page with status 200, such as a maintenance notice.
+
+        Raises: ServiceTimeout.
+        """
+        try:
+            await obstore.get_range_async(self._store, _NO_OBJECT, start=0, length=1)
+        except (BaseError, OSError) as error:
+            if is_not_found(error) or code_of(error) is not None:
+                return
+        raise ServiceTimeout(f"listing {prefix}: the answer may not be the object store's: check any proxy before it")
 
     async def delete(self, names: Iterable[str]) -> None:
         """See `Objects.delete`."""
@@ -152,7 +182,8 @@ class RemoteObjects:
         for start in range(0, len(names), _SINGLE_DELETES_MAX):
             some = names[start : start + _SINGLE_DELETES_MAX]
             requests = [obstore.delete_async(self._without_bulk_delete, name) for name in some]
-            for result in await asyncio.gather(*requests, return_exceptions=True):
-                if isinstance(result, BaseException) and not is_missing_object(result):
+            results = await asyncio.gather(*requests, return_exceptions=True)
+            for name, result in zip(some, results, strict=True):
+                if isinstance(result, BaseException) and not await self._is_missing(name, result):
                     raise result
             _note_progress(deadline)

@@ -70,10 +70,11 @@ class HedgedObjects:
         recent_s: deque[float],
         on_repeat: Callable[[], None] = lambda: None,
     ) -> T:
-        """The outcome of the attempt that ends first.
+        """The outcome of the first attempt, or the answer to a copy if that comes sooner.
 
-        The first attempt is never cancelled for being slow, so that a slow link makes progress. A copy that is overdue
-        as well is replaced by another.
+        The first attempt is never cancelled for being slow, so that a slow link makes progress. Nor is it cancelled
+        because a copy fails: some stores refuse a second write to a name while one is in progress. A copy that has
+        failed or is overdue as well is replaced by another.
         """
         wait_s = max(HEDGE_AFTER_MIN_S, _SLOWDOWN * median(recent_s))
         wait_max_s = max(wait_s, RETRY_MAX_S)
@@ -81,6 +82,9 @@ class HedgedObjects:
         try:
             while True:
                 await asyncio.wait(attempts, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+                if len(attempts) > 1 and attempts[1].done() and isinstance(attempts[1].exception(), ServiceTimeout):
+                    attempts.pop()
+                    continue
                 if ended := [attempt for attempt in attempts if attempt.done()]:
                     return ended[0].result()
                 self.in_doubt.set()

@@ -5,8 +5,8 @@
          in order, all that are written: Leadership.move ─> Lane.apply ─> shown to readers, acknowledged
 
 The linger is the least time between two objects, which cost money: what comes after a pause is written almost at once.
-It ends early for idempotent producers that can send nothing more until they are answered (five requests in flight):
-these have an object as soon as one commit at most is in progress.
+A short linger ends early for idempotent producers that can send nothing more until they are answered (five requests in
+flight): these have an object as soon as one commit at most is in progress.
 
 Nothing is acknowledged before its transaction. If this broker is declared dead, everything that waits gets an error:
 NotLeader if it was certainly not stored, Unavailable if nobody can know.
@@ -42,6 +42,8 @@ _log = logger(__name__)
 
 _GATHERING_S = 0.002
 """How long what comes after a pause waits for the rest: librdkafka sends each partition in a request of its own."""
+_STRICT_LINGER_MS = 100
+"""A linger of this length or more was chosen to limit the cost, so no producer cuts it short."""
 _CLOSE_TIMEOUT_S = 10.0
 """How long a stopping broker waits for services that do not answer."""
 
@@ -241,7 +243,7 @@ class Pipeline:
             return
         if self._buffered >= CLUSTER_OBJECT_SIZE_MAX:
             self.flush()
-        elif self._blocked and len(self._under_way) <= 1:
+        elif self._blocked and len(self._under_way) <= 1 and self._config.cluster_linger_ms < _STRICT_LINGER_MS:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_later(0, self.flush)  # after what else this turn of the loop brings

@@ -69,11 +69,11 @@ class Producer:
         self._room.release()
 
 
-def produce(in_flight_max: int, *, idempotent: bool) -> tuple[int, int]:
+def produce(in_flight_max: int, *, idempotent: bool, linger_ms: int = 20) -> tuple[int, int]:
     """How many messages were acknowledged when the last one was sent, and how many objects that took."""
 
     async def carry() -> tuple[int, int]:
-        world, bench = World(), Bench(Config())
+        world, bench = World(), Bench(Config(cluster_linger_ms=linger_ms))
         for index in range(PARTITIONS):
             bench.spec("t", index)
         link = Link(world, Random(1), Faults(delay_max_s=SERVICE_S))
@@ -100,3 +100,8 @@ def test_other_producers_keep_the_linger() -> None:
     print(f"{acknowledged} of {RATE * SECONDS} acknowledged in time, with {objects} objects")
     assert acknowledged > 0.98 * RATE * SECONDS
     assert objects <= SECONDS * 1000 / Config().cluster_linger_ms + 1
+
+
+def test_a_long_linger_limits_the_objects_of_idempotent_producers_too() -> None:
+    _, objects = produce(5, idempotent=True, linger_ms=250)
+    assert 4 * SECONDS - 1 <= objects <= 4 * SECONDS + 1

@@ -217,6 +217,21 @@ groups:
           summary: "The p99 etcd transaction latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           description: Commits are sequential, so this limits the throughput of a broker. Check etcd's disks.
 
+      - alert: LogMQEtcdFillingUp
+        expr: max by (job) (predict_linear(logmq_cluster_etcd_used_bytes[30m], 12 * 3600) / (logmq_cluster_etcd_quota_bytes > 0)) > 0.8
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate, etcd will be nearly full within 12 hours"
+          description: Nothing is acknowledged once it is full. Run etcd with --auto-compaction-mode=revision --auto-compaction-retention=1000.
+
+      - alert: LogMQEtcdFull
+        expr: max by (job) (logmq_cluster_etcd_full) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "etcd is full, and nothing is acknowledged"
+          description: Compact and defragment it, run etcdctl alarm disarm, and turn on auto-compaction.
+
       - alert: LogMQNoCheckpoint
         expr: min_over_time(logmq_cluster_commits_since_checkpoint[10m]) > 5000
         labels: {severity: warning}

@@ -92,8 +92,8 @@ class ClusterMetrics:
     """Counters of a broker on an object store since its start."""
 
     __slots__ = (
-        "lanes_begun", "lanes_given", "put_bytes", "put_retries", "put_seconds", "takeover_seconds",
-        "transaction_seconds",
+        "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun", "lanes_given", "object_requests",
+        "put_bytes", "put_retries", "put_seconds", "takeover_seconds", "transaction_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -109,6 +109,10 @@ class ClusterMetrics:
         """Lanes taken over."""
         self.lanes_given = 0
         """Lanes handed over."""
+        self.object_requests = {"put": 0, "get": 0, "list": 0}
+        self.etcd_used_bytes = 0
+        self.etcd_quota_bytes = 0
+        self.etcd_is_full = False
 
 
 class RequestMetrics:

@@ -10,12 +10,15 @@ credentials:
   AWS_ACCESS_KEY_ID: ""
   AWS_SECRET_ACCESS_KEY: ""
 
-# Further settings as variables, such as LOGMQ_CLUSTER_LINGER_MS; see docs/reference/settings.md. Over HTTP the broker answers to the
+# Further settings as variables, such as LOGMQ_RETENTION_MS; see docs/reference/settings.md. Over HTTP the broker answers to the
 # service's names in the cluster; for others, such as that of an ingress, set LOGMQ_HTTP_ALLOWED_HOSTS to all of them.
 # LOGMQ_INSECURE gives full access to anyone who can reach the service. To use logins instead, create the first user with
 # `logmq user add root --superuser --cluster etcd://...` and set LOGMQ_AUTHENTICATION: required.
 settings:
   LOGMQ_INSECURE: "true"
+  # Keeps the requests of three busy brokers under $200 a month on S3. An acknowledgement then takes up to 0.35 s, and longer for
+  # librdkafka's idempotent producers (see docs/cluster.md). Use 20 with an object store that does not charge for requests.
+  LOGMQ_CLUSTER_LINGER_MS: "250"
 
 # A secret of the type kubernetes.io/tls with the brokers' certificate. It is mounted at /run/tls, and a renewed one needs
 # no restart. Put LOGMQ_TLS and LOGMQ_TLS_CLIENT_CA into `settings`, not into `secret`: the readiness probe depends on them.

@@ -41,6 +41,26 @@ class LaneOverview(Struct, frozen=True):
     size_bytes: int | None = None
 
 
+class EtcdStatus(Struct, frozen=True):
+    """How full etcd is. The sizes are 0 if it does not tell them, and the quota is negative if it has none."""
+
+    used_bytes: int = 0
+    quota_bytes: int = 0
+    is_full: bool = False
+
+
+class RequestRates(Struct, frozen=True):
+    """The brokers' requests to the object store in the last minute."""
+
+    puts_per_s: float
+    gets_per_s: float
+    lists_per_s: float
+    dollars_per_month: float
+    """At S3's list prices."""
+    broker_count: int
+    """The brokers that are included. Those that have just started, and earlier versions, report nothing."""
+
+
 class Overview(Struct, frozen=True):
     """All brokers and all lanes."""
 
@@ -51,3 +71,14 @@ class Overview(Struct, frozen=True):
         """For JSON."""
         fields: dict[str, Any] = to_builtins(self)
         return fields
+
+
+class ClusterStatus(Overview, frozen=True):
+    """What `logmq cluster status` shows."""
+
+    etcd: EtcdStatus
+    requests: RequestRates
+    problems: list[str]
+    """What keeps the cluster from serving clients now."""
+    warnings: list[str]
+    """What will, unless somebody acts."""

@@ -7,6 +7,8 @@ import time
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import grpc
 import pytest
@@ -19,8 +21,10 @@ from tests.integration.cluster.processes import Etcd
 from tests.ports import refusing_address
 
 from logmq.errors import StartupError
+from logmq.storage.cluster import etcd_space
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import ServiceTimeout, until_answered
+from logmq.storage.cluster.status import status_of
 
 # -- certificates ----------------------------------------------------------------------------------------------------
 
@@ -64,6 +68,22 @@ async def test_certificates_that_are_not_accepted(tls_etcd: Etcd, authority: Aut
         await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls?ca={tmp_path}/nothing")
     with pytest.raises(StartupError, match="etcd's address takes ca, cert and key, not cacert"):
         await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls?cacert=x")
+
+
+async def test_renewed_certificates_are_used_for_the_next_connection(tmp_path: Path) -> None:
+    """All files are replaced, and etcd no longer accepts the old ones after its restart."""
+    authority = Authority(tmp_path)
+    client = authority.sign("broker")
+    with Etcd(tmp_path / "etcd", tls=(authority, authority.sign("etcd"))) as etcd:
+        query = f"ca={authority.file}&cert={client.certificate}&key={client.key}"
+        keys = await EtcdKeys.connect(f"etcd://{etcd.address}/tls?{query}")
+        renewed = Authority(tmp_path)
+        renewed.sign("etcd")
+        assert renewed.sign("broker") == client
+        etcd.kill()
+        etcd.start()
+        await until_answered_again(keys)
+        await keys.close()
 
 
 # -- user and password -----------------------------------------------------------------------------------------------
@@ -184,10 +204,28 @@ def test_a_login_that_does_not_do_is_explained(guarded_etcd: Etcd, login: str, w
     assert "Traceback" not in printed
 
 
-async def test_a_login_where_there_are_no_users(etcd: Etcd) -> None:
-    """An etcd without authentication takes none."""
-    with pytest.raises(StartupError, match="leave user:password@ out of its address"):
-        await EtcdKeys.connect(f"etcd://me:secret@{etcd.address}/x")
+async def test_an_expired_token_fails_no_call(guarded_etcd: Etcd) -> None:
+    keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/expired")
+    keys._nodes._set_token("forgotten.1")
+    assert await keys.commit({"a": 0}, {"a": b"1"}) is not None
+    assert not (await keys.status()).is_full
+    await keys.close()
+
+
+async def test_authentication_is_turned_on_and_off_without_a_failed_call(tmp_path: Path) -> None:
+    with Etcd(tmp_path, "--bcrypt-cost=4") as etcd:
+        keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/x")
+        presence = await keys.announce("broker", b"", 60)
+        guard(etcd)
+        assert await presence.renew()
+        assert await keys.commit({"broker": presence.revision}, {"a": b"1"}) is not None
+
+        async with grpc.aio.insecure_channel(etcd.address) as channel:
+            root = AuthService(channel)
+            root.set_token((await root.authenticate("root", "root")).token)
+            await root.auth_disable()
+        assert await keys.commit({"broker": presence.revision}, {"a": b"2"}) is not None
+        await keys.close()
 
 
 # -- full ------------------------------------------------------------------------------------------------------------
@@ -214,6 +252,21 @@ def empty(etcd: Etcd) -> None:
         etcd.call("maintenance/alarm", action="DEACTIVATE", memberID=alarm["memberID"], alarm="NOSPACE")
 
 
+def await_readiness(port: int, status: int) -> str:
+    """Wait until /readyz answers with this status, and return the body."""
+    deadline = time.monotonic() + 20
+    while True:
+        try:
+            answer = urlopen(f"http://127.0.0.1:{port}/readyz")
+        except HTTPError as error:
+            answer = error
+        with answer:
+            if answer.status == status:
+                return answer.read().decode()
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
 @pytest.mark.parametrize("away_s", [0, pytest.param(8, marks=pytest.mark.long)])
 def test_a_full_etcd(tmp_path: Path, away_s: float) -> None:
     """The leader stays and acknowledges nothing, and says what to do; so does one that starts. Then all goes on."""
@@ -225,6 +278,12 @@ def test_a_full_etcd(tmp_path: Path, away_s: float) -> None:
         leader.await_ready()
         assert leader.ask(b"PRODUCE t one") == [b"OK 0"]
         fill(etcd)
+        assert "etcd is full" in await_readiness(leader.port, 503)
+        with urlopen(f"http://127.0.0.1:{leader.port}/metrics") as metrics:
+            assert b"logmq_cluster_etcd_full 1" in metrics.read()
+        code, printed = logmq("cluster", "status", "--cluster", brokers.cluster)
+        assert code == 1
+        assert "etcd is full: compact it" in printed
         began = time.monotonic()
         with leader.client(timeout_s=40) as client:
             client.send(b"PRODUCE t two\n")
@@ -239,7 +298,18 @@ def test_a_full_etcd(tmp_path: Path, away_s: float) -> None:
             assert leader.output.text.count("etcd is full") < most, "it is not said ten times a second"
             empty(etcd)
             assert client.line() == b"OK 7"
+        await_readiness(leader.port, 200)
         assert leader.ask(b"CONSUME t 7") == [b"MESSAGE 7 3 two"]
+
+
+async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    address = f"etcd://{etcd.address}/filling"
+    status = await status_of(address)
+    assert status.warnings == []
+    assert 0 < status.etcd.used_bytes < status.etcd.quota_bytes == 2 << 30
+    monkeypatch.setattr(etcd_space, "_WARNING_SHARE", 1e-9)
+    (warning,) = (await status_of(address)).warnings
+    assert "--auto-compaction-mode" in warning
 
 
 # -- for a long time -------------------------------------------------------------------------------------------------

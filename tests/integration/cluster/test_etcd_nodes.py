@@ -13,6 +13,7 @@ import pytest
 from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.etcd_nodes import COUNT, EtcdNodes
 from tests.integration.cluster.kafka_load import KafkaLoad
+from tests.integration.cluster.processes import call_etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
 
 from logmq.config import Config
@@ -53,6 +54,35 @@ async def test_a_lease_outlasts_two_nodes_that_say_nothing(nodes: EtcdNodes) -> 
         assert await keys.get("broker") is not None
         assert LEASE_S / _RENEWALS + time.monotonic() - began < LEASE_S
         await keys.close()
+
+
+async def test_a_former_leader_of_etcd_cannot_revoke_a_brokers_lease(nodes: EtcdNodes) -> None:
+    """It may revoke all leases that it knows when it wakes up from a freeze. An evicted broker stays evicted."""
+    nodes.await_agreement()
+    leader = nodes.leader()
+    address = nodes.addresses[leader]
+    keys = await EtcdKeys.connect(f"etcd://{address}/moved")
+    presence = await keys.announce("broker", b"here", 60)
+    evicted = await keys.announce("evicted", b"", 60)
+    await keys.commit({}, {}, ["evicted"])
+    (known,) = presence._leases
+
+    successor = nodes.status((leader + 1) % COUNT)["header"]["member_id"]
+    call_etcd(address, "maintenance/transfer-leadership", targetID=successor)
+    await keys.commit({}, {"a": b""})  # the node has applied an entry of the new term
+    for one in (presence, evicted):
+        await one.renew()
+        await one._moving
+    call_etcd(address, "lease/revoke", ID=known.id)
+
+    assert await presence.renew()
+    assert await keys.get("broker") == (b"here", presence.revision)
+    assert await keys.commit({"broker": presence.revision}, {"a": b"1"}) is not None
+    assert not await evicted.renew()
+    assert await keys.get("evicted") is None
+    await presence.withdraw()
+    assert await keys.commit({"broker": presence.revision}, {"a": b"2"}) is None
+    await keys.close()
 
 
 def test_the_leader_of_etcd_is_killed(nodes: EtcdNodes, brokers: Brokers) -> None:

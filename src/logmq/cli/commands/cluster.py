@@ -24,9 +24,10 @@ from logmq.cli.options import PATH, OutputFormat, format_option
 from logmq.cli.storage_options import cluster_option, objects_option
 from logmq.cli.terminal import print_table
 from logmq.errors import StartupError
+from logmq.limits import MIB
 
 if TYPE_CHECKING:
-    from logmq.storage.overview import Overview
+    from logmq.storage.overview import ClusterStatus, Overview
 
 _BROKER_COUNT = 3
 _WAIT_S = 30.0
@@ -168,21 +169,38 @@ def _free_ports(count: int) -> list[int]:
 @cluster_option
 @format_option
 def status(cluster: str, output: OutputFormat) -> None:
-    """Show the brokers, and the leader and progress of each lane.
+    """Show the brokers, the lanes, the cost of requests, and any problems.
 
-    The exit code is 1 if any lane has no leader.
+    The exit code is 1 if a lane has no leader, etcd is full, or a broker cannot use the object store.
     """
-    from logmq.storage.cluster.inspection import look, orphaned_lanes  # noqa: PLC0415 - an extra
+    from logmq.storage.cluster.status import status_of  # noqa: PLC0415 - an extra
 
-    found = asyncio.run(look(cluster))
+    found = asyncio.run(status_of(cluster))
     if output is OutputFormat.JSON:
         click.echo(json.dumps(found.as_dict()))
     else:
         _show(found)
-    orphaned = orphaned_lanes(found)
-    if orphaned:
-        click.echo(f"{orphaned} lanes have no leader: their partitions cannot be written or read", err=True)
+        _show_usage(found)
+    for line in [*found.warnings, *found.problems]:
+        click.echo(line, err=True)
+    if found.problems:
         raise SystemExit(ExitCode.REFUSED)
+
+
+def _show_usage(found: ClusterStatus) -> None:
+    """On standard error, like the summaries of other commands: scripts read the tables line by line."""
+    requests = found.requests
+    click.echo(err=True)
+    if requests.broker_count:
+        click.echo(
+            f"object store: {requests.puts_per_s:.1f} PUT/s, {requests.gets_per_s:.1f} GET/s,"
+            f" {requests.lists_per_s:.1f} LIST/s, or ${requests.dollars_per_month:,.0f} a month at S3's list prices",
+            err=True,
+        )
+    if silent := len(found.brokers) - requests.broker_count:
+        click.echo(f"object store: {silent} of {len(found.brokers)} brokers have not reported requests yet", err=True)
+    if found.etcd.used_bytes:
+        click.echo(f"etcd: {found.etcd.used_bytes / MIB:,.1f} MiB in use", err=True)
 
 
 def _show(found: Overview) -> None:

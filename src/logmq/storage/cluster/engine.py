@@ -17,6 +17,8 @@ from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
 from logmq.log_relay import logger
+from logmq.storage.cluster.cost import publish_rates
+from logmq.storage.cluster.etcd_space import watch_space
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.identity import ForeignObjects, check, claim
 from logmq.storage.cluster.leadership import Leadership
@@ -24,6 +26,7 @@ from logmq.storage.cluster.lease import renew
 from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.restoring import restore
+from logmq.storage.cluster.services.counting import CountedObjects
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.services import (
@@ -85,7 +88,7 @@ class ClusterEngine:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
         keys = await EtcdKeys.connect(config.cluster)
         stack.push_async_callback(keys.close)
-        objects = await connect(config.objects)
+        objects = CountedObjects(await connect(config.objects))
         if config.advertise is None and address[0] in _EVERY_INTERFACE:
             address = await own_address(config.cluster), address[1]
         with _failing_the_start("this broker cannot be announced"):
@@ -103,6 +106,9 @@ class ClusterEngine:
             await member.open()
             member.store.epochs = decode_current(await member.meta.entries(ENTRY_KIND))
         for work in (member.run(), until_answered(member.store.report_missing)):
+            stack.callback(asyncio.create_task(work).cancel)
+        member.store.cluster_metrics.object_requests = objects.counts
+        for work in (publish_rates(leadership, objects.counts), watch_space(keys, member.store.cluster_metrics)):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, config)
 

@@ -97,6 +97,8 @@ class ClusterMembership:
         """See `Membership.outage`."""
         if self.is_etcd_silent:
             return "etcd does not answer"
+        if self._store.cluster_metrics.etcd_is_full:
+            return "etcd is full"
         return "the object store cannot be used" if self._store_watch.is_stalled else None
 
     def on_change(self, callback: Callable[[], None]) -> None:

@@ -18,7 +18,7 @@ def test_an_address_with_everything() -> None:
     assert address.endpoints == ["one:2379", "two:1234", "three:2379"]
     assert address.login == ("me", "a/b@")
     assert address.name == "orders"
-    assert address.credentials is None
+    assert not address.tls_files
 
 
 def test_an_address_with_little() -> None:

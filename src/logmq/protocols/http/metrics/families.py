@@ -113,6 +113,12 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_cluster_objects_under_way": Family("gauge", "Objects of commits being written or queued"),
     "logmq_cluster_transaction_seconds": Family("histogram", "Latency of the etcd transaction of a commit"),
     "logmq_cluster_transaction_retries_total": Family("counter", "etcd transactions retried because no response came"),
+    "logmq_cluster_object_requests_total": Family(
+        "counter", "Requests to the object store that cost money: put, get and list", ("kind",)
+    ),
+    "logmq_cluster_etcd_used_bytes": Family("gauge", "Space in use in etcd's database; 0 if etcd does not tell"),
+    "logmq_cluster_etcd_quota_bytes": Family("gauge", "Size at which etcd is full; 2 GiB is assumed before etcd 3.6"),
+    "logmq_cluster_etcd_full": Family("gauge", "1 while etcd refuses writes because it is full"),
     "logmq_cluster_commits_since_checkpoint": Family(
         "gauge", "Commits that the next leader would read in addition to the checkpoint"
     ),

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -26,10 +26,14 @@ from etcd3aio._protobuf import WatchCreateRequest, WatchRequest, WatchStub
 from etcd3aio.auth import AuthService
 from etcd3aio.kv import KVService, prefix_range_end
 from etcd3aio.lease import LeaseService
+from etcd3aio.maintenance import MaintenanceService
 
 from logmq.errors import StartupError
 from logmq.limits import MIB
+from logmq.log_relay import logger
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
+
+_log = logger(__name__)
 
 T = TypeVar("T")
 
@@ -50,12 +54,19 @@ _CHANNEL_OPTIONS = [
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.initial_reconnect_backoff_ms", 250),
     ("grpc.max_reconnect_backoff_ms", 500),  # two minutes by default: a restarted etcd would go unnoticed
+    ("grpc.dns_min_time_between_resolutions_ms", 1000),  # 30 s by default, and a restarted pod has a new address
 ]
+_RETIRED_S = 15.0
+"""How long a replaced channel stays open. Closing it would cancel its calls, of which a watch is the longest."""
+_TLS_ARGUMENTS = {"ca": "root_certificates", "cert": "certificate_chain", "key": "private_key"}
+COMPACTION_FLAGS = "--auto-compaction-mode=revision --auto-compaction-retention=1000"
+FULL = (
+    "etcd is full: compact it, defragment it, disarm its alarm (etcdctl alarm disarm), and run it with"
+    f" {COMPACTION_FLAGS}"
+)
 _ADVICE = {
-    "database space exceeded": "etcd is full: compact it, defragment it, disarm its alarm (etcdctl alarm disarm), and"
-    " run it with --auto-compaction-mode=revision --auto-compaction-retention=1000",
+    "database space exceeded": FULL,
     "authentication failed": "etcd refuses this user and password: check those in etcd://user:password@host",
-    "authentication is not enabled": "etcd has no users: leave user:password@ out of its address",
     "user name is empty": "etcd asks for a user: write etcd://user:password@host:2379/name",
     "CERTIFICATE_VERIFY_FAILED": "etcd's certificate is not signed by ca, or is not valid for this host name",
     "TSI_DATA_CORRUPTED": "etcd rejected the client certificate: set cert and key to one that its CA has signed",
@@ -75,19 +86,19 @@ class EtcdAddress:
     endpoints: list[str]
     name: str
     login: tuple[str, str] | None
-    credentials: Any
-    """gRPC's credentials for TLS; None without TLS."""
+    tls_files: Mapping[str, Path]
+    """By the names of gRPC's arguments; empty without TLS."""
 
     @classmethod
     def parse(cls, url: str) -> EtcdAddress:
-        """Parse an address. Raises: StartupError: it is invalid, or a certificate cannot be read."""
+        """Parse an address. Raises: StartupError: it is invalid."""
         parts = _parse_address(url)
         user, _, password = (parts["login"] or "").partition(":")
         return cls(
             endpoints=endpoints_of(url),
             name=parts["name"].strip("/") or "logmq",
             login=None if parts["login"] is None else (unquote(user), unquote(password)),
-            credentials=_credentials(parse_qs(parts["query"] or "")),
+            tls_files=_tls_files(parse_qs(parts["query"] or "")),
         )
 
 
@@ -112,13 +123,17 @@ def _with_port(host: str) -> str:
 class EtcdNode:
     """One node's services."""
 
-    def __init__(self, endpoint: str, credentials: Any) -> None:
-        if credentials is None:
+    def __init__(self, endpoint: str, tls: Mapping[str, bytes]) -> None:
+        """`tls` has the contents of `EtcdAddress.tls_files`."""
+        self.tls = tls
+        if not tls:
             self.channel = grpc.aio.insecure_channel(endpoint, options=_CHANNEL_OPTIONS)
         else:
+            credentials = grpc.ssl_channel_credentials(**tls)
             self.channel = grpc.aio.secure_channel(endpoint, credentials, options=_CHANNEL_OPTIONS)
         self.kv = KVService(self.channel, max_attempts=1)
         self.lease = LeaseService(self.channel, max_attempts=1)
+        self.maintenance = MaintenanceService(self.channel, max_attempts=1)
         self.auth = AuthService(self.channel, max_attempts=1)
         self._token: str | None = None
 
@@ -126,6 +141,7 @@ class EtcdNode:
         """Send this token with every call."""
         self.kv.set_token(token)
         self.lease.set_token(token)
+        self.maintenance.set_token(token)
         self._token = token
 
     def watch(self, prefix: str) -> Any:
@@ -143,28 +159,64 @@ class Nodes:
     """All nodes, one of which is used at a time."""
 
     def __init__(self, address: EtcdAddress) -> None:
-        self._nodes = [EtcdNode(endpoint, address.credentials) for endpoint in address.endpoints]
+        """Raises: StartupError: a certificate cannot be read."""
+        try:
+            tls = _read_all(address.tls_files)
+        except OSError as error:
+            raise StartupError(f"a certificate for etcd cannot be read: {error}") from error
+        self._address = address
+        self._nodes = [EtcdNode(endpoint, tls) for endpoint in address.endpoints]
         self._asked = 0
-        self._login = address.login
-        self._renewing: asyncio.Task[None] | None = None
+        self._token: str | None = None
+        self._logging_in: asyncio.Task[None] | None = None
+        self._retiring: set[asyncio.Task[None]] = set()
 
-    @asynccontextmanager
-    async def asked(self, number: int | None = None) -> AsyncIterator[EtcdNode]:
-        """The node of this number, or the one to use now. Errors in the block are raised as OutcomeUnknown.
+    async def ask(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
+        """Make a call to the node of this number, or the one to use now. Raises: ServiceTimeout.
 
-        After most errors the next block gets another node; after a refused token, a new token.
+        If etcd refuses its token, the call was not carried out, and is repeated once with a new token.
         """
+        token = self._token
+        try:
+            return await self._ask_once(call, number)
+        except ServiceTimeout as error:
+            if self._address.login is None or not _needs_login(error.__cause__, token):
+                raise
+        if token == self._token:  # else a concurrent call has replaced it
+            self._logging_in = self._logging_in or asyncio.create_task(self._replace_token())
+            await asyncio.shield(self._logging_in)
+        return await self._ask_once(call, number)
+
+    async def _ask_once(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
+        """After most errors the next call goes to another node. Raises: ServiceTimeout."""
         number = self._asked if number is None else number
         try:
-            yield self._nodes[number]
+            return await call(self._nodes[number])
         except grpc.aio.UsageError as error:  # a background task that outlives `close`
             raise ServiceTimeout("the connection to etcd is closed") from error
         except (EtcdError, grpc.RpcError, TimeoutError) as error:
-            if self._login is not None and _is_refused_token(error):
-                self._renewing = self._renewing or asyncio.create_task(self._replace_token())
-            elif not _is_refusal(error):
+            if not _is_refusal(error):
                 self._leave(number)
+                self._reload_certificates(number)
             raise _as_outcome_unknown(error) from error
+
+    def _reload_certificates(self, number: int) -> None:
+        """Give a node that has failed a new channel if the files have changed. A working connection needs none."""
+        try:
+            tls = _read_all(self._address.tls_files)
+        except OSError:
+            return  # they are being replaced; the next failure tries again
+        old = self._nodes[number]
+        if tls == old.tls or not all(tls.values()):
+            return
+        endpoint = self._address.endpoints[number]
+        self._nodes[number] = EtcdNode(endpoint, tls)
+        self._nodes[number].set_token(self._token)
+        _log.info("loaded new certificates for etcd", extra={"endpoint": endpoint})
+
+        retiring = asyncio.create_task(_close_later(old))
+        self._retiring.add(retiring)
+        retiring.add_done_callback(self._retiring.discard)
 
     def _leave(self, number: int) -> None:
         if number == self._asked:  # else a concurrent call has done so
@@ -174,8 +226,7 @@ class Nodes:
         """Ask all nodes at once; returns the first answer, whose node is used from now on. Raises: ServiceTimeout."""
 
         async def ask_one(number: int) -> T:
-            async with self.asked(number) as node:
-                answer = await ask(node)
+            answer = await self.ask(ask, number)
             self._asked = number
             return answer
 
@@ -208,36 +259,62 @@ class Nodes:
 
     async def log_in(self) -> None:
         """Get a token, if the address has a user; it expires after some minutes. Raises: ServiceTimeout."""
-        if self._login is not None:
-            async with self.asked() as node:
-                answer = await node.auth.authenticate(*self._login, timeout=TIMEOUT_S)
-            self._set_token(answer.token)
+        login = self._address.login
+        if login is None:
+            return
+
+        async def authenticate(node: EtcdNode) -> str | None:
+            try:
+                return str((await node.auth.authenticate(*login, timeout=TIMEOUT_S)).token)
+            except grpc.RpcError as error:
+                if "authentication is not enabled" not in str(error):
+                    raise
+            return None  # brokers must have their passwords before etcd begins to ask for them
+
+        self._set_token(await self._ask_once(authenticate))
 
     async def _replace_token(self) -> None:
-        with suppress(ServiceTimeout):  # the old token stays, and the next call that it is refused for tries again
+        try:
             await self.log_in()
-        self._renewing = None
+        except ServiceTimeout as error:  # the old token stays, and the next call that it is refused for tries again
+            _log.warning("cannot log in to etcd", extra={"reason": str(error)})
+        finally:
+            self._logging_in = None
 
     def _set_token(self, token: str | None) -> None:
+        self._token = token
         for node in self._nodes:
             node.set_token(token)
 
     async def close(self) -> None:
         """Close the connections."""
+        for retiring in self._retiring:
+            retiring.cancel()
+        await asyncio.gather(*self._retiring, return_exceptions=True)
         for node in self._nodes:
             await node.channel.close()
 
 
-def _is_refused_token(error: BaseException) -> bool:
-    """Whether another token helps: etcd has forgotten this one, or its users have changed since (JSON Web Tokens)."""
+async def _close_later(node: EtcdNode) -> None:
+    try:
+        await asyncio.sleep(_RETIRED_S)
+    finally:
+        await node.channel.close()
+
+
+def _needs_login(error: BaseException | None, token: str | None) -> bool:
+    """Whether a new token helps a call that has failed with this one."""
     message = str(error)
-    is_old = "revision of auth store is old" in message
-    return isinstance(error, EtcdUnauthenticatedError) or "auth token" in message or is_old
+    if token is None:
+        # Authentication has just been enabled. etcd takes the name in a client's certificate for its user, if any.
+        return "user name is empty" in message or "permission denied" in message
+    users_have_changed = "revision of auth store is old" in message
+    return isinstance(error, EtcdUnauthenticatedError) or "auth token" in message or users_have_changed
 
 
 def _is_refusal(error: BaseException) -> bool:
     """Whether every node would refuse the call in the same way."""
-    if isinstance(error, EtcdPermissionDeniedError):
+    if isinstance(error, EtcdPermissionDeniedError | EtcdUnauthenticatedError):
         return True
     refusals = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.NOT_FOUND)
     return isinstance(error, grpc.aio.AioRpcError) and error.code() in refusals
@@ -260,14 +337,11 @@ def _as_outcome_unknown(error: BaseException) -> ServiceTimeout:
     return ServiceTimeout(f"etcd does not answer ({message})" if is_away else f"etcd: {message}")
 
 
-def _credentials(query: Mapping[str, Sequence[str]]) -> Any:
-    names = {"ca": "root_certificates", "cert": "certificate_chain", "key": "private_key"}
-    if unknown := query.keys() - names.keys():
+def _tls_files(query: Mapping[str, Sequence[str]]) -> dict[str, Path]:
+    if unknown := query.keys() - _TLS_ARGUMENTS.keys():
         raise StartupError(f"etcd's address takes ca, cert and key, not {', '.join(sorted(unknown))}")
-    if not query:
-        return None
-    try:
-        found = {names[name]: Path(values[0]).read_bytes() for name, values in query.items()}
-    except OSError as error:
-        raise StartupError(f"a certificate for etcd cannot be read: {error}") from error
-    return grpc.ssl_channel_credentials(**found)
+    return {_TLS_ARGUMENTS[name]: Path(values[0]) for name, values in query.items()}
+
+
+def _read_all(files: Mapping[str, Path]) -> dict[str, bytes]:
+    return {name: path.read_bytes() for name, path in files.items()}

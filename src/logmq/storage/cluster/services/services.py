@@ -44,7 +44,7 @@ class Presence(Protocol):
     """A key that exists for as long as its process keeps renewing it."""
 
     revision: int
-    """The key's revision, which transactions can expect."""
+    """The key's revision, which this process's transactions can expect. Others may see it rise now and then."""
 
     async def renew(self) -> bool:
         """Renew the key; returns False if it was too late and the key is gone for good. Raises: ServiceTimeout."""

@@ -1,0 +1,49 @@
+"""Watches how full etcd is. Without auto-compaction it keeps every version of every head, and fills up in hours."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from logmq.limits import MIB
+from logmq.log_relay import logger
+from logmq.metrics import ClusterMetrics
+from logmq.storage.cluster.services.etcd import EtcdKeys
+from logmq.storage.cluster.services.etcd_nodes import COMPACTION_FLAGS, FULL
+from logmq.storage.cluster.services.services import ServiceTimeout
+from logmq.storage.overview import EtcdStatus
+
+_log = logger(__name__)
+
+_INTERVAL_S = 1.0
+_REMINDER_S = 600.0
+_WARNING_SHARE = 0.25
+"""With auto-compaction, a busy cluster uses a few percent of the default quota."""
+
+
+def space_warning(status: EtcdStatus) -> str | None:
+    """What to do if etcd is filling up, but is not full yet."""
+    if status.is_full or status.quota_bytes <= 0 or status.used_bytes < _WARNING_SHARE * status.quota_bytes:
+        return None
+    return (
+        f"etcd is filling up ({status.used_bytes / MIB:,.0f} of {status.quota_bytes / MIB:,.0f} MiB), and nothing is"
+        f" acknowledged once it is full: run it with {COMPACTION_FLAGS}"
+    )
+
+
+async def watch_space(keys: EtcdKeys, metrics: ClusterMetrics) -> None:
+    """Keep etcd's figures in `metrics` up to date, and log when it fills up, until cancelled."""
+    loop = asyncio.get_running_loop()
+    warning_due_s = loop.time()
+    while True:
+        with suppress(ServiceTimeout):  # the member's poll reports it
+            status = await keys.status()
+            if status.is_full and not metrics.etcd_is_full:
+                _log.error(FULL)
+            if loop.time() >= warning_due_s and (warning := space_warning(status)):
+                _log.warning(warning)
+                warning_due_s = loop.time() + _REMINDER_S
+            metrics.etcd_used_bytes = status.used_bytes
+            metrics.etcd_quota_bytes = max(0, status.quota_bytes)
+            metrics.etcd_is_full = status.is_full
+        await asyncio.sleep(_INTERVAL_S)

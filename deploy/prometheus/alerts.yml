@@ -193,6 +193,14 @@ groups:
           summary: "Readers of {{ $labels.topic }}/{{ $labels.partition }} wait for a transaction that began {{ $value | humanizeDuration }} ago"
           description: "It belongs to producer {{ $labels.producer_id }}, transactional id '{{ $labels.transactional_id }}'. Restart that producer, or wait for the transaction's timeout; `logmq topic describe` has the details."
 
+      - alert: LogMQIncompleteTable
+        expr: logmq_incomplete_tables > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read some offsets, transactions, queues, schedules, streams or schemas"
+          description: Requests that depend on them fail. The broker's log says how to restore the rows or accept their loss.
+
       - alert: LogMQLanesWithoutLeader
         expr: sum by (job) (logmq_cluster_lanes_led) > 0 and sum by (job) (logmq_cluster_lanes_led) < 64
         for: 1m

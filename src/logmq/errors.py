@@ -29,6 +29,7 @@
     │   └── OutOfOrderSequence, UnknownProducer, ProducerFenced, TransactionFenced
     ├── Unavailable             the outcome is unknown: the write may or may not survive
     ├── Damaged                 these records cannot be read any more; the next ones can
+    │   └── OffsetsLost, TableIncomplete
     ├── UnreadableBatch         a client has stored something that cannot be decoded; the next records can
     ├── MigrationRefused        source or target is unsuitable; the message says what to do
     └── StartupError            the broker cannot start; the message says what to do
@@ -642,6 +643,17 @@ class UnreadableBatch(LogMQError):
         )
         self.first_offset = first_offset
         self.next_offset = next_offset
+
+
+class TableIncomplete(Damaged):
+    """The answer depends on rows of an internal table that cannot be read at the moment."""
+
+    def __init__(self, damage: Damaged) -> None:
+        super().__init__(damage.partition, damage.first_offset, damage.next_offset)
+        self.args = (
+            f"{damage.partition} cannot be read from offset {damage.first_offset} to {damage.next_offset}, and this"
+            " request depends on it; the broker's log says how to restore it or accept the loss",
+        )
 
 
 class OffsetsLost(Damaged):

@@ -54,6 +54,9 @@ GROUP_PARTITION_COUNT = 16
 """Partitions that the groups of a new cluster are spread over, each with its own coordinator. More than brokers, to
 spread evenly; few, since a partition has to be read when its leader changes."""
 
+TABLE_RECHECK_S = 2.0
+"""Time between two attempts to read the rows that a table is missing."""
+
 GROUP_LOAD_RETRY_S = 1.0
 """Time between two attempts to load the groups of a partition that this broker has begun to lead."""
 

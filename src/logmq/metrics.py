@@ -59,8 +59,8 @@ class StorageMetrics:
     """Counters of a store since its start."""
 
     __slots__ = (
-        "appends", "checkpoints", "cold_reads", "commit_seconds", "commits", "inline_bytes", "read_bytes", "reads",
-        "records", "span_bytes", "sync_seconds",
+        "appends", "checkpoints", "cold_reads", "commit_seconds", "commits", "incomplete_tables", "inline_bytes",
+        "read_bytes", "reads", "records", "span_bytes", "sync_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -81,6 +81,8 @@ class StorageMetrics:
         self.cold_reads = 0
         """Reads that waited for the disk in a thread."""
         self.read_bytes = 0
+        self.incomplete_tables = 0
+        """Partitions of internal tables that are waiting for unreadable rows now."""
 
     @property
     def appended_bytes(self) -> int:

@@ -54,7 +54,7 @@ class Topics:
         self._alone = alone
         self._meta = meta
         self._store = store
-        self._config = config
+        self.config = config
         self._by_name = {topic.name: topic for topic in topics}
         self._topic_count = self._partition_count = 0
         """Internal topics do not count."""
@@ -172,7 +172,7 @@ class Topics:
         assert name in INTERNAL_TOPICS or not internal, f"{name} is missing in INTERNAL_TOPICS"
         if name in INTERNAL_TOPICS and not internal:
             raise InternalTopic(name)
-        count = self._config.partition_count if partition_count is None else partition_count
+        count = self.config.partition_count if partition_count is None else partition_count
         _check_count(count)
         if name in self._by_name:
             raise TopicExists(name)
@@ -182,7 +182,7 @@ class Topics:
 
     def _check_limits(self, partition_count: int, *, topic_count: int = 1) -> None:
         """Check that so many more are allowed. Raises: TooManyTopics, TooManyPartitions."""
-        config = self._config
+        config = self.config
         if topic_count and self._topic_count >= config.topics_max:
             raise TooManyTopics(config.topics_max)
         if self._partition_count + partition_count > config.partitions_max:
@@ -203,7 +203,7 @@ class Topics:
         Durability: it survives a power cut when this returns. Raises: as `check_new`, and DiskFull, Throttled.
         """
         _, values = self.check_new(name, partition_count, overrides, internal=internal)
-        if not internal and topic_settings(self._config, values).is_compacted:
+        if not internal and topic_settings(self.config, values).is_compacted:
             if format is Format.PLAIN and _POLICY in values:
                 raise InvalidSetting(_POLICY, "compaction needs keys, which format=plain lacks; leave the format out")
             format = Format.BATCH
@@ -232,7 +232,7 @@ class Topics:
         """
         if name in self._by_name:
             return self._by_name[name], False
-        if not self._config.auto_create_topics:
+        if not self.config.auto_create_topics:
             return await self.find(name), False
         try:
             return await self.create(name, format=format), True
@@ -251,7 +251,7 @@ class Topics:
         check_names(reset)
         values = parse_overrides({setting: text for setting, text in overrides.items() if setting not in reset})
         topic = await self.find(name)
-        if _POLICY in overrides and topic_settings(self._config, values).is_compacted:
+        if _POLICY in overrides and topic_settings(self.config, values).is_compacted:
             await self._prepare_for_compaction(topic, partition_count)
         async with self.changing:
             topic = self.get(name)

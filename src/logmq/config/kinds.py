@@ -319,6 +319,7 @@ PRINCIPALS = SettingKind(
     several=True,
     separator=";",
 )
+TABLE_GAPS = replace(PRINCIPALS, allowed="semicolon-separated values from the broker's log, or none")
 BOOLEAN = SettingKind("true or false", _parse_boolean, lambda value: str(value).lower())
 SWITCH = replace(BOOLEAN, switch=True)
 RETENTION_TIME = limit(duration(0))

@@ -271,6 +271,9 @@ class Config(Struct, frozen=True):
     checkpoint_interval_ms: int = _setting(
         MINUTE, kinds.duration(SECOND), "interval between checkpoints, which limit how much is read after a crash"
     )
+    accept_lost_rows: tuple[str, ...] = _setting(
+        (), kinds.TABLE_GAPS, "unreadable parts of internal tables that the broker gives up for good"
+    )
     retention_check_interval_ms: int = _setting(
         30 * SECOND, kinds.duration(100), "interval between checks for segments to delete or compact"
     )

@@ -194,8 +194,13 @@ class GroupCoordinator:
         return kind.check_commit(kind.groups[name], caller, generation, partitions)
 
     def positions(self, name: str) -> OffsetList:
-        """The committed offsets of a group without the negative ones, which stand for no offset."""
-        return [(partition, one) for partition, one in self.offsets.of_group(name).items() if one.offset >= 0]
+        """The committed offsets of a group without the doubtful ones, and the negative ones, which stand for none."""
+        offsets = self.offsets.of_group(name).items()
+        return [
+            (partition, one)
+            for partition, one in offsets
+            if one.offset >= 0 and self.offsets.is_certain(name, partition)
+        ]
 
     async def forget_offsets(
         self, name: str, partitions: Collection[TopicPartition]
@@ -225,8 +230,9 @@ class GroupCoordinator:
         return self._type_of(name) is not None
 
     def check_exists(self, name: str) -> None:
-        """Check that the group exists. Raises: UnknownGroup."""
+        """Check that the group exists. Raises: UnknownGroup, TableIncomplete."""
         if not self.exists(name):
+            self.offsets.check_complete()
             raise UnknownGroup(name)
 
     def _has_offsets(self, name: str) -> bool:
@@ -303,7 +309,7 @@ class GroupCoordinator:
         for name in self.names().difference(self.offsets.groups()):
             self._drop_if_idle(name)
         retention_ms = self.config.offsets_retention_ms
-        if retention_ms is None:
+        if retention_ms is None or self.offsets.gaps:  # an offset may only look old
             return
         async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT):
             try:

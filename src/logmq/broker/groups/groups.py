@@ -80,7 +80,15 @@ class Groups:
         self._queues = queues
         self.expected = ExpectedMembers(clock)
         count = 1 if router is None else GROUP_PARTITION_COUNT
-        self.coordinators = Coordinators(store, topics, OFFSETS_TOPIC, self._load, partition_count=count, router=router)
+        self.coordinators = Coordinators(
+            store,
+            topics,
+            OFFSETS_TOPIC,
+            self._load,
+            table_of=lambda one: one.offsets,
+            partition_count=count,
+            router=router,
+        )
 
     async def _load(self, partition: TopicPartition) -> OffsetsPartition:
         offsets = CommittedOffsets(self._store, partition)

@@ -62,8 +62,7 @@ OffsetsRow = OffsetEntry | StoredMembers | Decision
 class CommittedOffsets(Table[OffsetsRow]):
     """The offsets and members of the groups in one partition of the topic.
 
-    Commits in a damaged range are lost. Their groups resume from an earlier commit and read some messages again.
-    Without an earlier one, a request for the offset fails: see `check`.
+    While part of the log is unreadable, only offsets that were committed after that part are served: see `check`.
     """
 
     def __init__(self, store: LogStore, partition: TopicPartition) -> None:
@@ -76,6 +75,8 @@ class CommittedOffsets(Table[OffsetsRow]):
         self._size = 0
         """The size of all metadata and memberships in bytes."""
         self._pending = PendingOffsets()
+        self._certain: set[tuple[str, TopicPartition]] = set()
+        """The groups and partitions with a row after the last gap."""
         self._since = store.epochs.loss.epoch
 
     # -- reading -----------------------------------------------------------------------------------------------------
@@ -84,11 +85,14 @@ class CommittedOffsets(Table[OffsetsRow]):
         """The group's last commit for this partition."""
         return self._groups.get(group, {}).get(partition)
 
+    def is_certain(self, group: str, partition: TopicPartition) -> bool:
+        """Whether no later commit than the one that `get` returns can be among unreadable rows."""
+        return not self.gaps or (group, partition) in self._certain
+
     def check(self, group: str, partition: TopicPartition) -> None:
         """Make sure that what `get` returns is all that the group has committed. Raises: OffsetsLost."""
-        damage = self.damage
-        if damage is not None and self.get(group, partition) is None:
-            raise OffsetsLost(group, str(partition), damage)
+        if not self.is_certain(group, partition):
+            raise OffsetsLost(group, str(partition), self.gaps[-1])
 
     def of_group(self, group: str) -> Mapping[TopicPartition, StoredOffset]:
         """The offsets that the group has committed."""
@@ -255,13 +259,16 @@ class CommittedOffsets(Table[OffsetsRow]):
         """Change an offset, the members of a group, or the last decision of a producer."""
         if isinstance(row, OffsetEntry):
             self._set(row)
+            if self.gaps and row.partition is not None and row.producer_id is None:
+                self._certain.add((row.group, row.partition))
         elif isinstance(row, Decision):
             self._pending.decide(*row)
         else:
             self._set_membership(*row)
 
     def rows_lost(self) -> None:
-        """Drop the memberships read so far, since newer ones may be lost."""
+        """Drop the memberships read so far and doubt the offsets, since newer ones may be lost."""
+        self._certain.clear()
         for group in list(self._memberships):
             self._set_membership(group, None)
 

@@ -20,6 +20,7 @@ from logmq.broker.queues.reading import JobReader
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.queues.state_log import StateLog
 from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.gaps import is_accepted, wait_for_rows
 from logmq.broker.tables.routing import routed, served
 from logmq.config.groups import QueueSettings, queue_settings
 from logmq.errors import (
@@ -123,9 +124,21 @@ class Queues:
                 await asyncio.gather(*flushes, *self._returning, return_exceptions=True)
         await self.coordinators.close()
 
+    async def _read_log(self, partition: TopicPartition) -> StateLog:
+        """Read the state of a partition's queues. In a cluster, wait for rows that cannot be read.
+
+        Queues that continue from an earlier state cannot merge those rows later. A single broker continues
+        nevertheless (G10), since its files do not come back while it runs.
+        """
+        while True:
+            log = StateLog(self._store, partition)
+            await log.load()
+            if log.damage is None or self._logs.alone or is_accepted([log.damage], self._logs.topics.config):
+                return log
+            await wait_for_rows(self._store, partition, [log.damage])
+
     async def _load(self, partition: TopicPartition) -> QueueCoordinator:
-        log = StateLog(self._store, partition)
-        await log.load()
+        log = await self._read_log(partition)
         # After the log is read: then every topic and queue in it is known, whichever broker created it.
         await self._logs.topics.refresh()
         await self._context.group_settings.reload()

@@ -49,6 +49,7 @@ class Coordinator:
     async def store(self, rows: Sequence[Row], author: Author) -> None:
         """Store rows. Durability: as an append. Raises: RegistryError: the registry is full; as `Table.write`."""
         table = self.table
+        table.check_complete()  # a new version could take the number of an unreadable one, and replace it
         size = sum(map(size_of, rows))
         for row in rows:
             if isinstance(row, Setting) and (before := table.settings.get((row.kind, row.subject))) is not None:
@@ -97,8 +98,11 @@ class Coordinator:
         """Continue above the ids that the table may have forgotten. Call it once, before the first id is taken."""
         table, loss_ms = self.table, self.table.store.epochs.loss.time_ms
         self._next_id = max(self._next_id, int((await self._meta.entries(ENTRY_KIND)).get(_ENTRY, 1)))
-        if table.has_lost_rows:
-            self._skip_ids("rows of its table are lost", self.clock.now_ms())
+        if table.gaps:
+            self._skip_ids("rows of its table cannot be read", self.clock.now_ms())
+            table.next_id = self._next_id  # for the snapshot, in case the loss is accepted
+        elif table.has_invalid_rows:
+            self._skip_ids("rows of its table are invalid", self.clock.now_ms())
         elif self._place and table.place not in {"", self._place}:
             self._skip_ids("the cluster was restored or moved", self.clock.now_ms())
         elif loss_ms and self._next_id <= clock_id(loss_ms):

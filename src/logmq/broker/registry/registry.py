@@ -7,6 +7,8 @@ Durability of changes: as an append, when they return.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from logmq.broker.registry import deleting, lookups, settings
 from logmq.broker.registry.checks import Checks
@@ -18,10 +20,11 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
-from logmq.errors import RequestError, RetriableError, UnknownTopic
+from logmq.errors import RegistryError, RequestError, RetriableError, UnknownTopic
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore, Meta
+from logmq.wire.http.registry import LATEST
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
 _TOO_OLD = "a broker of the cluster is too old for the schema registry; finish the upgrade first"
@@ -44,7 +47,9 @@ class Registry:
         self._checks = Checks()
         self._cache: dict[tuple[int | str, bool], Used] = {}
         self._cache_size, self._cache_end_s = 0, 0.0
-        self.coordinators = Coordinators(store, logs.topics, SCHEMAS_TOPIC, self._load, router=logs.cluster.router)
+        self.coordinators = Coordinators(
+            store, logs.topics, SCHEMAS_TOPIC, self._load, table_of=lambda one: one.table, router=logs.cluster.router
+        )
 
     async def _load(self, partition: TopicPartition) -> Coordinator:
         table = RegistryTable(self._store, partition)
@@ -58,7 +63,10 @@ class Registry:
         return await self.coordinators.wait_for(0)
 
     async def _table(self) -> RegistryTable:
-        return (await self._coordinator()).table
+        """The table, for a call that needs all its rows. Raises: TableIncomplete."""
+        table = (await self._coordinator()).table
+        table.check_complete()
+        return table
 
     async def close(self) -> None:
         """Stop all background work."""
@@ -107,8 +115,9 @@ class Registry:
     @routed("registry.schema", key=_only_partition)
     async def schema(self, key: int | str, serialized: bool = False) -> Used:
         """The schema with an id or a GUID. With `serialized`, the text of a Protobuf schema is its descriptor."""
-        table = await self._table()
-        used = lookups.used(table, key)
+        table = (await self._coordinator()).table
+        with _doubting_refusals(table):
+            used = lookups.used(table, key)
         return Used(await self._checks.serialized(table, used.schema), used.versions) if serialized else used
 
     async def recent_schema(self, key: int | str, serialized: bool) -> Used:
@@ -157,8 +166,11 @@ class Registry:
     @routed("registry.version", key=_only_partition)
     async def version(self, subject: str, number: int, deleted: bool, serialized: bool) -> Found:
         """One version of a subject."""
-        table = await self._table()
-        found = lookups.with_schema(table, lookups.version_of(table, subject, number, deleted=deleted))
+        table = (await self._coordinator()).table
+        if number == LATEST:
+            table.check_complete()
+        with _doubting_refusals(table):
+            found = lookups.with_schema(table, lookups.version_of(table, subject, number, deleted=deleted))
         return await self._formatted(table, found, serialized)
 
     @routed("registry.with_properties", key=_only_partition)
@@ -183,19 +195,23 @@ class Registry:
     async def look_up(self, submission: Submission, deleted: bool, serialized: bool) -> Found:
         """See `Registrar.look_up`."""
         coordinator = await self._coordinator()
-        found = await Registrar(coordinator, self._checks, submission).look_up(deleted=deleted)
+        with _doubting_refusals(coordinator.table):
+            found = await Registrar(coordinator, self._checks, submission).look_up(deleted=deleted)
         return await self._formatted(coordinator.table, found, serialized)
 
     @routed("registry.problems", key=_only_partition)
     async def problems(self, submission: Submission, number: int | None) -> list[str]:
         """See `Registrar.problems`."""
-        return await Registrar(await self._coordinator(), self._checks, submission).problems(number)
+        coordinator = await self._coordinator()
+        coordinator.table.check_complete()
+        return await Registrar(coordinator, self._checks, submission).problems(number)
 
     @routed("registry.register", key=_only_partition)
     async def register(self, submission: Submission, author: Author, force: bool, serialized: bool) -> Outcome:
         """See `Registrar.register`."""
         coordinator = await self._coordinator()
-        outcome = await Registrar(coordinator, self._checks, submission).register(author, force=force)
+        with _doubting_refusals(coordinator.table):
+            outcome = await Registrar(coordinator, self._checks, submission).register(author, force=force)
         return Outcome(await self._formatted(coordinator.table, outcome.found, serialized), outcome.is_new)
 
     @routed("registry.delete", once=True, key=_only_partition)
@@ -251,6 +267,16 @@ class Registry:
             return before
 
         return await table.in_order(WRITING, change)
+
+
+@contextmanager
+def _doubting_refusals(table: RegistryTable) -> Iterator[None]:
+    """An incomplete table serves the schemas that it has, but cannot say that one does not exist."""
+    try:
+        yield
+    except RegistryError:
+        table.check_complete()
+        raise
 
 
 class _Unused(Registry):

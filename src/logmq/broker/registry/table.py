@@ -129,7 +129,7 @@ class RegistryTable(Table[Row]):
         self.version_count = 0
         self.size = 0
         self.owner_sizes: defaultdict[str, int] = defaultdict(int)
-        self.has_lost_rows = False
+        self.has_invalid_rows = False
         self._names: list[str] | None = None
 
     async def load(self) -> None:
@@ -162,17 +162,13 @@ class RegistryTable(Table[Row]):
             row: Row = _ROWS.decode(data)
         except (msgspec.DecodeError, UnicodeError) as error:
             _log.error("a row of the schema registry is invalid", extra={"reason": str(error)})
-            self.rows_lost()
+            self.has_invalid_rows = True
             return Deleted(GLOBAL, [], is_permanent=False)
         return row
 
     def key(self, row: Row) -> str:
         """The same for all rows."""
         return WRITING
-
-    def rows_lost(self) -> None:
-        """See `Table.rows_lost`."""
-        self.has_lost_rows = True
 
     def apply(self, row: Row) -> None:
         """Change the state. A row may repeat an earlier one that was stored although its write reported an error."""
@@ -282,8 +278,8 @@ class RegistryTable(Table[Row]):
             yield from versions.values()
 
     def snapshot_size(self) -> int:
-        """An estimate in bytes. A damaged log is never trimmed, as a file that is put back may still repair it."""
-        return self.end if self.has_lost_rows else self.size
+        """An estimate in bytes. A log with invalid rows is never trimmed, as they may be a client's messages."""
+        return self.end if self.has_invalid_rows else self.size
 
 
 def _unlist(index: dict[K, tuple[int, ...]], key: K, schema_id: int) -> None:

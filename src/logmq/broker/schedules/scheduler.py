@@ -238,7 +238,7 @@ class Scheduler:
         for entry in entries:
             if entry.next_ms > now_ms:  # the clock was set back
                 self.plan([entry])
-            elif reason := refusals.of(entry.definition):
+            elif reason := refusals.of(entry.definition) or self.table.doubt_about(entry):
                 failed.setdefault(reason, []).append(entry)
             else:
                 try:

@@ -52,7 +52,9 @@ class Schedules:
         self._reserved_counts: Counter[str | None] = Counter()
         self._reserved_sizes: Counter[str | None] = Counter()
         """What the schedules that are being stored will add for each owner, and under None to the whole table."""
-        self.coordinators = Coordinators(store, logs.topics, SCHEDULES_TOPIC, self._load, router=logs.cluster.router)
+        self.coordinators = Coordinators(
+            store, logs.topics, SCHEDULES_TOPIC, self._load, table_of=lambda one: one.table, router=logs.cluster.router
+        )
 
     async def _load(self, partition: TopicPartition) -> Scheduler:
         table = ScheduleTable(self._store, partition)
@@ -106,7 +108,7 @@ class Schedules:
             if not has_topic(self._logs, definition.topic, definition.topic_id):
                 raise UnknownTopic(definition.topic)
             entry = table.get(definition.topic, definition.name)
-            if entry is None or entry.definition != definition:
+            if entry is None or entry.definition != definition or table.doubt_about(entry):
                 with self._reserving(table, entry, definition):
                     await table.write([self._row_of(entry, definition)])
                 entry = table.topics[definition.topic][definition.name]
@@ -177,8 +179,11 @@ class Schedules:
             entries = table.topics.get(topic, {})
             if name is None:
                 names = [one for one, it in entries.items() if not has_topic(self._logs, topic, it.definition.topic_id)]
+            elif name in entries:
+                names = [name]
             else:
-                names = [name] if name in entries else []
+                table.check_complete()
+                names = []
             if names:
                 await table.write([Deleted(topic, names)])
                 if topic not in table.topics:
@@ -197,12 +202,15 @@ class Schedules:
 
     @routed("schedules.topics")
     async def _topics(self, partition: int) -> list[str]:
-        return sorted((await self.coordinators.wait_for(partition)).table.topics)
+        table = (await self.coordinators.wait_for(partition)).table
+        table.check_complete()
+        return sorted(table.topics)
 
     @routed("schedules.page", key=_only_partition)
     async def page(self, topics: list[str], after: tuple[str, str], limit: int) -> list[ScheduleAnswer]:
         """Up to `limit` schedules of some of the `topics()`, in the order of topic and name, that come `after` one."""
         scheduler = await self.coordinators.wait_for(0)
+        scheduler.table.check_complete()
         found: list[ScheduleAnswer] = []
         async for topic in in_turns([one for one in topics if one >= after[0]]):
             entries = scheduler.table.topics.get(topic, {})

@@ -100,6 +100,8 @@ class Entry:
     last_ms: int | None
     size: int
     """As `size_of` returns it."""
+    precedes_gap: bool = False
+    """Whether unreadable rows follow its definition. They may have changed or deleted it, or recorded its ticks."""
     wake_ms: int | None = None
     """When the scheduler looks at it next. None while it is being sent."""
     failure: str | None = None
@@ -171,6 +173,17 @@ class ScheduleTable(Table[Row]):
                     self.outbox[TopicPartition(topic, outgoing.partition)] = outgoing
             case Delivered(topic, partition):
                 self.outbox.pop(TopicPartition(topic, partition), None)
+
+    def rows_lost(self) -> None:
+        """See `Table.rows_lost`."""
+        for entry in self:
+            entry.precedes_gap = True
+
+    def doubt_about(self, entry: Entry) -> str | None:
+        """Why a schedule must not tick until its rows are back, or it is set again; None if it may."""
+        if entry.precedes_gap and self.damage is not None:
+            return f"it may have been changed or deleted, since {self.damage}"
+        return None
 
     def _remove(self, topic: str, name: str) -> None:
         if self.get(topic, name) is not None:

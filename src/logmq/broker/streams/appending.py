@@ -50,8 +50,9 @@ async def append(streams: Streams, stream: DurableStream, entry: StreamAppend) -
     """Append to a stream, close it, or both. The caller has already waited for backpressure.
 
     Durability: as an append, when it returns; records, closing and the producer's progress are one commit.
-    Raises: StreamRefusal: nothing is stored. MessageTooLarge, DiskFull, Throttled, Unavailable.
+    Raises: StreamRefusal: nothing is stored. MessageTooLarge, TableIncomplete, DiskFull, Throttled, Unavailable.
     """
+    streams.table.check_certain(stream)
     if entry.producer is None and entry.seq is None and not entry.closes:
         return await _append(streams, stream, entry)
     async with stream.appending:  # the next append depends on the result of this one

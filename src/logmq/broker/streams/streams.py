@@ -39,7 +39,9 @@ class Streams:
         self._store = store
         self._clock = clock
         self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self.coordinators = Coordinators(store, logs.topics, TABLE, self._load, router=logs.cluster.router)
+        self.coordinators = Coordinators(
+            store, logs.topics, TABLE, self._load, table_of=lambda table: table, router=logs.cluster.router
+        )
 
     async def _load(self, partition: TopicPartition) -> StreamTable:
         """Read the table, and finish what a crash interrupted."""
@@ -100,8 +102,13 @@ class Streams:
         return stream
 
     async def current(self, name: str) -> DurableStream | None:
-        """The stream with this name. One that has expired, or whose topic was dropped, is removed instead."""
+        """The stream with this name. One that has expired, or whose topic was dropped, is removed instead.
+
+        Raises: TableIncomplete: there is a topic of this name, which unreadable rows may have made a stream.
+        """
         stream = self.table.get(name)
+        if name in self.logs.topics.names() and (stream is None or self._topic_or_none(stream) is None):
+            self.table.check_complete()
         if stream is None or stream.row.deleted:
             return stream
         if self._topic_or_none(stream) is None or stream.is_expired(self.now_ms()):

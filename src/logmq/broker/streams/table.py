@@ -33,6 +33,8 @@ class StreamTable(Table[Row | ProducerRow]):
         self._streams: dict[str, DurableStream] = {}
         self._forks: Counter[int] = Counter()
         self._producer_count = 0
+        self._doubtful: set[int] = set()
+        """The log ids of the streams from before a gap, which may have been closed or have later producer states."""
         self.expiring: asyncio.Task[None] | None = None
         """Removes expired streams until the table is closed."""
 
@@ -45,6 +47,15 @@ class StreamTable(Table[Row | ProducerRow]):
     def get(self, name: str) -> DurableStream | None:
         """The stream with this name, even a deleted one that has forks."""
         return self._streams.get(name)
+
+    def rows_lost(self) -> None:
+        """See `Table.rows_lost`."""
+        self._doubtful = {stream.row.log_id for stream in self._streams.values()}
+
+    def check_certain(self, stream: DurableStream) -> None:
+        """Make sure that no row of a stream is unreadable. Raises: TableIncomplete."""
+        if stream.row.log_id in self._doubtful:
+            self.check_complete()
 
     def fork_count(self, stream: DurableStream) -> int:
         """The number of its forks."""

@@ -10,8 +10,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
+from logmq.broker.tables.gaps import is_accepted, wait_for_rows
+from logmq.broker.tables.table import Table
 from logmq.broker.topics import Topics
 from logmq.errors import CoordinatorLoading, LogMQError, NotCoordinator, NotLeader, TopicExists, UnknownTopic
 from logmq.limits import GROUP_LOAD_RETRY_S
@@ -49,12 +51,14 @@ class Coordinators(Generic[C]):
         topic: str,
         load: Callable[[TopicPartition], Awaitable[C]],
         *,
+        table_of: Callable[[C], Table[Any]] | None = None,
         partition_count: int = 1,
         router: Router | None = None,
         loads_in_background: bool = False,
     ) -> None:
         """`load` reads the table of a partition and returns its coordinator; it is called again after an error.
 
+        `table_of` returns a coordinator's table, so that it is loaded again when unreadable rows come back.
         `partition_count` is for a new topic. `router` reaches the other brokers; a single broker has none.
         With `loads_in_background`, `open` does not wait for the tables. That is for a `load` which calls other brokers:
         these may be starting too, and accept no connections until their own `open` has returned.
@@ -65,6 +69,9 @@ class Coordinators(Generic[C]):
         self._store = store
         self._topics = topics
         self._load = load
+        self._table_of = table_of
+        self._mending: dict[int, asyncio.Task[None]] = {}
+        """A task for each loaded table that has gaps."""
         self._loads_in_background = loads_in_background
         self._loaded: dict[int, C] = {}
         self._loading: dict[int, asyncio.Task[None]] = {}
@@ -172,6 +179,8 @@ class Coordinators(Generic[C]):
             self._start_loading(index)
 
     def _drop(self, index: int) -> None:
+        if index in self._mending:
+            self._mending.pop(index).cancel()
         if index in self._loading:
             self._loading[index].cancel()
             self._end_loading(index)
@@ -182,15 +191,17 @@ class Coordinators(Generic[C]):
         if index not in self._loaded and index not in self._loading and self._store.leads(self.partition_of(index)):
             self._start_loading(index)
 
-    def _start_loading(self, index: int) -> None:
+    def _start_loading(self, index: int, replaced: Table[Any] | None = None) -> None:
         self._attempts[index] = asyncio.get_running_loop().create_future()
-        self._loading[index] = asyncio.ensure_future(self._load_until_done(index))
+        self._loading[index] = asyncio.ensure_future(self._load_until_done(index, replaced))
 
     def _end_loading(self, index: int) -> None:
         del self._loading[index]
         set_outcome(self._attempts.pop(index), None, None)
 
-    async def _load_until_done(self, index: int) -> None:
+    async def _load_until_done(self, index: int, replaced: Table[Any] | None) -> None:
+        if replaced is not None:
+            await replaced.wait_for_writes()  # or the new table would miss rows that are acknowledged
         while index not in self._loaded:
             try:
                 self._loaded[index] = await self._load(self.partition_of(index))
@@ -202,7 +213,29 @@ class Coordinators(Generic[C]):
                     "cannot load an internal table; retrying", extra=where, exc_info=not isinstance(error, LogMQError)
                 )
                 await asyncio.sleep(GROUP_LOAD_RETRY_S)
+        if self._table_of is not None:
+            await self._look_after_gaps(self._table_of(self._loaded[index]))
         self._end_loading(index)
+
+    # -- unreadable rows ---------------------------------------------------------------------------------------------
+
+    async def _look_after_gaps(self, table: Table[Any]) -> None:
+        if table.gaps and is_accepted(table.gaps, self._topics.config):
+            where = {"partition": str(table.partition)}
+            try:
+                await table.accept_loss()
+                _log.warning("gave up the unreadable rows of an internal table", extra=where)
+            except LogMQError as error:
+                _log.error("cannot give up the unreadable rows of a table", extra=where | {"reason": str(error)})
+        if table.gaps:
+            self._mending[table.partition.index] = asyncio.ensure_future(self._reload_when_readable(table))
+
+    async def _reload_when_readable(self, table: Table[Any]) -> None:
+        await wait_for_rows(self._store, table.partition, table.gaps)
+        index = table.partition.index
+        del self._mending[index]
+        self._drop(index)
+        self._start_loading(index, table)
 
 
 @lru_cache(maxsize=4096)

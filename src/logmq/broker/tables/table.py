@@ -3,6 +3,8 @@
 A change is a list of rows. They are appended to the log, and applied to the table once they are durable, so reading the
 log from its start rebuilds the table. When the log has grown to several times the size of the table, a snapshot is
 appended and everything before it is trimmed.
+
+A table with unreadable rows gets no snapshot, which would replace them if they came back (gaps.py).
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterab
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Generic, TypeVar
 
-from logmq.errors import Damaged, LogMQError, NotCoordinator
+from logmq.errors import Damaged, LogMQError, NotCoordinator, TableIncomplete
 from logmq.limits import OFFSETS_LOG_SIZE_MIN, READ_SIZE
 from logmq.log_relay import logger
 from logmq.model import TopicPartition
@@ -45,7 +47,7 @@ async def read_rows(store: LogStore, partition: TopicPartition) -> AsyncIterator
         try:
             chunk = await store.read(partition, offset, READ_SIZE)
         except Damaged as damage:
-            _log.error("rows of a table are lost", extra={"table": partition.topic, "reason": str(damage)})
+            _log.error("rows of a table cannot be read", extra={"table": partition.topic, "reason": str(damage)})
             yield damage
             offset = damage.next_offset
             continue
@@ -65,7 +67,8 @@ class Table(ABC, Generic[Row]):
         self.partition = partition
         self.closed = False
         """Whether another broker has taken the table over."""
-        self._damage: Damaged | None = None
+        self.gaps: list[Damaged] = []
+        """The ranges that could not be read when the table was loaded."""
         self._writing: Counter[Hashable] = Counter()
         """The number of writes in progress, by key."""
         self._locks: dict[Hashable, tuple[asyncio.Lock, int]] = {}
@@ -109,21 +112,28 @@ class Table(ABC, Generic[Row]):
     # -- loading -----------------------------------------------------------------------------------------------------
 
     async def load(self) -> None:
-        """Apply all rows of the log. Those in a damaged range are lost, which is logged. Raises: Unavailable."""
+        """Apply all rows of the log. Those in a damaged range are left out, which is logged. Raises: Unavailable."""
         async for data in read_rows(self.store, self.partition):
             if isinstance(data, Damaged):
                 self.rows_lost()
-                self._damage = data
+                self.gaps.append(data)
             elif data != NO_ROWS:
                 self.apply(self.decode(data))
 
     @property
     def damage(self) -> Damaged | None:
-        """The last damaged range, as long as the log has it. The table may then lack rows, or have old ones."""
-        damage = self._damage
-        if damage is not None and damage.next_offset <= self.store.bounds(self.partition).log_start_offset:
-            self._damage = None
-        return self._damage
+        """The last of the gaps. If there is one, the table may lack rows, or have old ones."""
+        return self.gaps[-1] if self.gaps else None
+
+    def check_complete(self) -> None:
+        """Call this before an answer or a change that unreadable rows could make wrong. Raises: TableIncomplete."""
+        if self.gaps:
+            raise TableIncomplete(self.gaps[-1])
+
+    async def accept_loss(self) -> None:
+        """Replace the log by the rows that could be read. Raises: as `write`."""
+        await self._replace_log()
+        self.gaps = []
 
     @property
     def end(self) -> int:
@@ -135,6 +145,10 @@ class Table(ABC, Generic[Row]):
         self.closed = True
         if self._snapshotting is not None:
             self._snapshotting.cancel()
+
+    async def wait_for_writes(self) -> None:
+        """Return when the writes that began before `close` have ended."""
+        await self._none_in_flight.wait()
 
     # -- changing ----------------------------------------------------------------------------------------------------
 
@@ -203,7 +217,7 @@ class Table(ABC, Generic[Row]):
     # -- snapshots ---------------------------------------------------------------------------------------------------
 
     def _snapshot_if_due(self) -> None:
-        if self.closed or self._snapshotting is not None:
+        if self.closed or self.gaps or self._snapshotting is not None:
             return
         bounds = self.store.bounds(self.partition)
         if bounds.high_watermark - bounds.log_start_offset > max(OFFSETS_LOG_SIZE_MIN, 4 * self.snapshot_size()):
@@ -211,17 +225,19 @@ class Table(ABC, Generic[Row]):
 
     async def _write_snapshot(self) -> None:
         try:
-            async with self._gate:
-                await self._none_in_flight.wait()
-                # The next change of a row must follow the snapshot in the log, or it would be undone.
-                appending = self.store.append([await self._append_of(self.snapshot())])
-            (result,) = await appending
-            if isinstance(result, Appended):
-                await self.store.trim(self.partition, result.first_offset)
+            await self._replace_log()
         except LogMQError:
             pass  # the log keeps its length; a later change tries again
         finally:
             self._snapshotting = None
+
+    async def _replace_log(self) -> None:
+        async with self._gate:
+            await self._none_in_flight.wait()
+            # The next change of a row must follow the snapshot in the log, or it would be undone.
+            appending = self.store.append([await self._append_of(self.snapshot())])
+        (appended,) = all_stored(await appending)
+        await self.store.trim(self.partition, appended.first_offset)
 
 
 Change = tuple[Table[Any], Sequence[Any]]

@@ -69,19 +69,20 @@ class TransactionCoordinator:
         clock: Clock,
         *,
         share: int = 1,
-        may_be_outdated: bool = False,
+        is_alone: bool = False,
     ) -> None:
         """`is_abandoned` tells whether the producer of an id is known to be gone, so that nobody need wait for the
-        timeout. The number of transactional ids is limited to a `share` of the limit. `may_be_outdated` means that the
-        table could be an old copy.
+        timeout. The number of transactional ids is limited to a `share` of the limit. `is_alone` is for a single
+        broker, whose table may be a restored copy.
         """
-        self._table = table
+        self.table = table
         self._endings = endings
         self._new_producer_id = new_producer_id
         self._is_abandoned = is_abandoned
         self._clock = clock
+        self._is_alone = is_alone
         self._count_max = TRANSACTIONAL_ID_COUNT_MAX // share
-        self._doubtful_ids = {row.producer_id for row in table} if may_be_outdated or table.damage else set()
+        self._doubtful_ids = {row.producer_id for row in table} if is_alone or table.damage else set()
         """Producer ids whose later epochs may have been given out already. Their next epoch is a new id instead."""
         self._first_producer_id = table.store.epochs.loss.first_producer_id
         self._timer: asyncio.TimerHandle | None = None
@@ -100,22 +101,31 @@ class TransactionCoordinator:
 
     def close(self) -> None:
         """Stop, since another broker takes these ids over."""
-        self._table.close()
+        self.table.close()
         if self._timer is not None:
             self._timer.cancel()
         for sweep in self._sweeps:
             sweep.cancel()
 
+    def _state_of(self, id: str) -> TransactionState | None:
+        """Raises: TableIncomplete: an unreadable row may be a decision that only some partitions know.
+
+        A single broker stores a decision together with its markers, and checks them when it starts (hanging.py).
+        """
+        if not self._is_alone:
+            self.table.check_certain(id)
+        return self.table.get(id)
+
     async def _change(self, id: str, change: Callable[[TransactionState | None], Awaitable[T]]) -> T:
         """Call `change` with the state of an id, after all earlier changes and once a decided transaction has ended."""
 
         async def run() -> T:
-            row = self._table.get(id)
+            row = self._state_of(id)
             if row is not None and row.is_ending:
-                row = await self._endings.carry_out(self._table, row)
+                row = await self._endings.carry_out(self.table, row)
             return await change(row)
 
-        return await self._table.in_order(id, run)
+        return await self.table.in_order(id, run)
 
     # -- requests of producers ---------------------------------------------------------------------------------------
 
@@ -139,7 +149,7 @@ class TransactionCoordinator:
             else:
                 ended = await self._abort(known) if known.phase is Phase.ONGOING else known
                 row = renewed(ended, timeout_ms, self._clock.now_ms(), await self._next_id(ended), before)
-            await self._table.write([row])
+            await self.table.write([row])
             return row.identity
 
         return await self._change(id, change)
@@ -150,7 +160,7 @@ class TransactionCoordinator:
         return await self._new_producer_id() if row.is_exhausted or is_old else NO_PRODUCER
 
     async def _new_row(self, id: str, timeout_ms: int) -> TransactionState:
-        if len(self._table) >= self._count_max:
+        if len(self.table) >= self._count_max:
             raise Throttled(f"transactional id limit reached ({self._count_max}); unused ids expire after a week")
         return TransactionState(id, await self._new_producer_id(), 0, timeout_ms, self._clock.now_ms())
 
@@ -182,7 +192,7 @@ class TransactionCoordinator:
             before = self._owned(id, producer)
             row = joined(before, partitions, groups, self._clock.now_ms())
             if row is not before:
-                await self._table.write([row])
+                await self.table.write([row])
             return row.decision
 
         return await self._change(id, change)
@@ -220,7 +230,7 @@ class TransactionCoordinator:
 
     def _owned(self, id: str, producer: ProducerIdentity) -> TransactionState:
         self._check_not_lost(producer)
-        row = self._table.get(id)
+        row = self._state_of(id)
         if row is None:
             raise UnknownProducer(id, producer.producer_id)
         row.check_producer(*producer)
@@ -228,9 +238,9 @@ class TransactionCoordinator:
 
     async def _end(self, row: TransactionState, *, commit: bool, raises_epoch: bool) -> TransactionState:
         next_id = await self._next_id(row) if raises_epoch else NO_PRODUCER
-        now_ms, decision = self._clock.now_ms(), self._table.next_decision(row)
+        now_ms, decision = self._clock.now_ms(), self.table.next_decision(row)
         decided = prepared(row, now_ms, decision, commit=commit, raises_epoch=raises_epoch, next_id=next_id)
-        return await self._endings.carry_out(self._table, decided)
+        return await self._endings.carry_out(self.table, decided)
 
     async def _abort(self, row: TransactionState) -> TransactionState:
         """Abort a transaction without its producer's request. The new epoch fences that producer."""
@@ -240,31 +250,32 @@ class TransactionCoordinator:
 
     def rows(self) -> list[TransactionState]:
         """All transactional ids here."""
-        return list(self._table)
+        return list(self.table)
 
     def describe(self, id: str) -> TransactionState:
         """The state of an id. Raises: UnknownTransaction."""
-        row = self._table.get(id)
+        row = self._state_of(id)
         if row is None:
+            self.table.check_certain(id)
             raise UnknownTransaction(id)
         return row
 
     async def sweep(self) -> None:
         """Finish or abort what is due, and forget ids that nobody uses."""
-        now_ms, seen, rows = self._clock.now_ms(), self._seen, self._table.open()
+        now_ms, seen, rows = self._clock.now_ms(), self._seen, self.table.open()
         self._seen = {(row.id, row.decision) for row in rows}
         due = [row for row in rows if row.is_ending or row.is_late(now_ms) or (row.id, row.decision) in seen]
         await asyncio.gather(*[asyncio.ensure_future(self._conclude(row)) async for row in in_turns(due)])
         if self._clock.monotonic() >= self._unused_s:
             self._unused_s = self._clock.monotonic() + _UNUSED_INTERVAL_S
-            async for row in in_turns(self._table):
+            async for row in in_turns(self.table):
                 if row.is_unused(now_ms):
                     with suppress(LogMQError):
                         await self._change(row.id, self._forget)
 
     async def _forget(self, row: TransactionState | None) -> None:
         if row is not None and row.is_unused(self._clock.now_ms()):
-            await self._table.write([Forgotten(row.id, forgotten=True)])
+            await self.table.write([Forgotten(row.id, forgotten=True)])
 
     async def _conclude(self, seen: TransactionState) -> None:
         """Finish this transaction if it is decided, and abort it if it is late or its producer is gone."""
@@ -276,7 +287,7 @@ class TransactionCoordinator:
                 _log.warning(f"a transaction {reason} and is being aborted", extra={"transactional_id": row.id})
                 await self._abort(row)
 
-        if seen.is_ending and self._table.is_locked(seen.id):
+        if seen.is_ending and self.table.is_locked(seen.id):
             return  # somebody is finishing it already
         if seen.is_ending or is_late or await self._is_abandoned(seen.id):
             with suppress(LogMQError):  # the next check tries again

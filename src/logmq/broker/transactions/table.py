@@ -38,6 +38,8 @@ class TransactionTable(Table[TransactionState | Forgotten]):
         self._rows: dict[str, TransactionState] = {}
         self._open: set[str] = set()
         """The ids with a transaction that has not ended everywhere."""
+        self._certain: set[str] = set()
+        """The ids with a row after the last gap."""
 
     def encode(self, row: TransactionState | Forgotten) -> bytes:
         """The row as JSON."""
@@ -54,6 +56,8 @@ class TransactionTable(Table[TransactionState | Forgotten]):
 
     def apply(self, row: TransactionState | Forgotten) -> None:
         """Replace or delete the state of an id."""
+        if self.gaps:
+            self._certain.add(row.id)
         self._open.discard(row.id)
         if isinstance(row, Forgotten):
             self._rows.pop(row.id, None)
@@ -61,6 +65,15 @@ class TransactionTable(Table[TransactionState | Forgotten]):
         self._rows[row.id] = row
         if row.is_open:
             self._open.add(row.id)
+
+    def rows_lost(self) -> None:
+        """See `Table.rows_lost`."""
+        self._certain.clear()
+
+    def check_certain(self, id: str) -> None:
+        """Make sure that the latest state of an id is not among unreadable rows. Raises: TableIncomplete."""
+        if id not in self._certain:
+            self.check_complete()
 
     def snapshot(self) -> Iterator[TransactionState]:
         """The state of each id."""

@@ -74,7 +74,13 @@ class Transactions:
         self._clock = clock
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
-            own, topics, TRANSACTIONS_TOPIC, self._load, partition_count=count, router=router
+            own,
+            topics,
+            TRANSACTIONS_TOPIC,
+            self._load,
+            table_of=lambda one: one.table,
+            partition_count=count,
+            router=router,
         )
 
     async def _load(self, partition: TopicPartition) -> TransactionCoordinator:
@@ -92,7 +98,7 @@ class Transactions:
             self._is_abandoned,
             self._clock,
             share=self.coordinators.partition_count,
-            may_be_outdated=self.coordinators.router is None,  # any file of a single broker may be a restored copy
+            is_alone=self.coordinators.router is None,
         )
         coordinator.start()
         return coordinator
@@ -192,6 +198,7 @@ class Transactions:
         return {
             index: [row for row in coordinator.rows() if row.producer_id in producer_ids]
             for index, coordinator in self.coordinators.all().items()
+            if not coordinator.table.gaps  # or a transaction in a gap would be aborted as one without a coordinator
         }
 
 

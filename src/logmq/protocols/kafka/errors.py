@@ -172,12 +172,12 @@ REFUSALS: Mapping[GroupRefusal, ErrorCode] = {
 
 _STORING: Mapping[type[errors.LogMQError], ErrorCode] = {
     errors.Throttled: ErrorCode.coordinator_load_in_progress,
-    errors.DiskFull: ErrorCode.coordinator_not_available,
     errors.Unavailable: ErrorCode.coordinator_not_available,
     errors.NotLeader: ErrorCode.not_coordinator,
     errors.NotCoordinator: ErrorCode.not_coordinator,
     errors.CoordinatorLoading: ErrorCode.coordinator_load_in_progress,
-    errors.PeerUnreachable: ErrorCode.coordinator_not_available,
+    errors.RetriableError: ErrorCode.coordinator_not_available,
+    errors.TableIncomplete: ErrorCode.coordinator_load_in_progress,
 }
 """Clients retry after these codes, while a storage error from the coordinator would be fatal for them."""
 
@@ -189,7 +189,7 @@ def refusal_code(refusal: GroupRefusal | None) -> ErrorCode:
 
 def group_code(error: errors.LogMQError) -> ErrorCode:
     """The code of an error in a request for a group."""
-    return _STORING.get(type(error)) or code_of(error)
+    return next((_STORING[kind] for kind in type(error).__mro__ if kind in _STORING), code_of(error))
 
 
 def share_code(error: errors.LogMQError) -> ErrorCode:

@@ -91,6 +91,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.Unavailable: "UNAVAILABLE",
     errors.Damaged: "DAMAGED",
     errors.OffsetsLost: "DAMAGED",
+    errors.TableIncomplete: "DAMAGED",
     # Only appends of idempotent producers get these.
     errors.ProducerError: "INTERNAL",
     errors.OutOfOrderSequence: "INTERNAL",

@@ -202,7 +202,7 @@ async def test_a_damaged_log_of_offsets(tmp_path: Path, caplog: pytest.LogCaptur
         found = {name: groups.offsets.get(name, ORDERS) for name in groups.offsets.groups()}
     assert found["g0000"] == StoredOffset(0, 0) and found["g0999"] == StoredOffset(999, 0)
     assert 500 < len(found) < 1_000
-    assert "rows of a table are lost" in caplog.text
+    assert "rows of a table cannot be read" in caplog.text
 
 
 async def test_a_transaction_commits_for_a_member_that_it_does_not_name(groups: GroupCoordinator) -> None:

@@ -21,7 +21,7 @@ from logmq.broker.reporting.counts import RecordCount
 from logmq.broker.reporting.lag import Lag, TopicLags, by_topic, lag_in, partitions_of, topics_read, total_lag
 from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
 from logmq.config import show_address
-from logmq.errors import GroupHasMembers, OffsetsLost, UnknownGroup
+from logmq.errors import GroupHasMembers, OffsetsLost, TableIncomplete, UnknownGroup
 from logmq.limits import QUEUE_READ_AHEAD_COUNT
 from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of, operations_of, session_of
@@ -198,6 +198,8 @@ async def list_offsets(request: Request) -> Response:
     uncommitted = partitions - group.offsets.keys()
     if uncommitted and (damage := await context.broker.group_admin.damage(name)) is not None:
         raise OffsetsLost(name, str(min(uncommitted)), damage)
+    if not group.offsets and (damage := await context.broker.group_admin.damage(name)) is not None:
+        raise TableIncomplete(damage)
     snapshots = await take_snapshots(context.broker, partitions - uncommitted)
     offsets, _ = await _offsets(context, snapshots, group.offsets, _members(request, group))
     return answer_json(OffsetsAnswer(offsets))

@@ -42,6 +42,7 @@ class BrokerCollector:
         yield _gauges("logmq_info", [(info, 1)])
         yield _gauge("logmq_start_time_seconds", broker.started_ms / 1000)
         yield _gauge("logmq_ready", int(broker.health.check().ready))
+        yield _gauge("logmq_incomplete_tables", broker.metrics.storage.incomplete_tables)
         yield _gauge("logmq_topics", len(topics))
         yield _gauge("logmq_partitions", sum([topic.partition_count for topic in topics]))
         yield _gauge("logmq_topics_max", self._config.topics_max)

@@ -207,6 +207,8 @@ async def _fetch_group(
         refusal = context.broker.groups.of(name).groups_of(ConsumerGroups).check_reader(name, member_id, epoch)
         await _correct_byte_offsets(name, context, turns)
         committed = context.broker.groups.offsets_of(name)
+        if requested.topics is None and not committed:
+            context.broker.groups.of(name).offsets.check_complete()
         group = _Group(name, context.broker.groups.pending_offsets(name) if stable else ())
     except LogMQError as error:
         return {"group_id": name, "error_code": group_code(error), "topics": []}
@@ -274,14 +276,13 @@ def _committed(group: _Group, partition: TopicPartition, context: KafkaContext) 
     """The offset for a partition; an error if it may be lost, or may change in a moment."""
     if partition in group.pending:
         return _offset_fields(partition.index, _NO_OFFSET, ErrorCode.unstable_offset_commit)
-    groups = context.broker.groups
-    found = groups.offsets_of(group.name).get(partition)
-    if found is None:
-        try:
-            groups.of(group.name).offsets.check(group.name, partition)
-        except LogMQError as error:
-            return _offset_fields(partition.index, _NO_OFFSET, group_code(error))
-    elif (current := context.broker.epochs.current) and not 0 < found.leader_epoch <= current:
+    try:
+        offsets = context.broker.groups.of(group.name).offsets
+        offsets.check(group.name, partition)
+    except LogMQError as error:
+        return _offset_fields(partition.index, _NO_OFFSET, group_code(error))
+    found = offsets.get(group.name, partition)
+    if found is not None and (current := context.broker.epochs.current) and not 0 < found.leader_epoch <= current:
         # Epoch 0 may be a client's default for none, and would send the next consumer back. With an epoch that the
         # broker has not reached, that consumer would wait for it.
         found = replace(found, leader_epoch=NO_LEADER_EPOCH)

@@ -1,0 +1,49 @@
+"""Ranges of a table's log that could not be read. They may come back, so only the operator can give them up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from logmq.config import Config
+from logmq.errors import Damaged, LogMQError
+from logmq.limits import TABLE_RECHECK_S
+from logmq.log_relay import logger
+from logmq.model import TopicPartition
+from logmq.storage.engine import LogStore
+
+_log = logger(__name__)
+
+
+def is_accepted(gaps: Sequence[Damaged], config: Config) -> bool:
+    """Whether the operator has accepted this loss. A setting that is left in place accepts no later one."""
+    return _name_of(gaps) in config.accept_lost_rows
+
+
+def _name_of(gaps: Sequence[Damaged]) -> str:
+    return f"{gaps[0].partition}:{gaps[0].first_offset}-{gaps[-1].next_offset}"
+
+
+async def wait_for_rows(store: LogStore, partition: TopicPartition, gaps: Sequence[Damaged]) -> None:
+    """Report the gaps, and return when the start of one of them can be read."""
+    _log.error(
+        "an internal table is incomplete: put the missing file or object back, or give its rows up by restarting with"
+        f" --accept-lost-rows={_name_of(gaps)}"
+    )
+    store.metrics.incomplete_tables += 1
+    try:
+        while True:
+            await asyncio.sleep(TABLE_RECHECK_S)
+            if any([await _is_readable(store, partition, gap.first_offset) for gap in gaps]):
+                break
+    finally:
+        store.metrics.incomplete_tables -= 1
+    _log.info("rows of an internal table are back; loading it again", extra={"partition": str(partition)})
+
+
+async def _is_readable(store: LogStore, partition: TopicPartition, offset: int) -> bool:
+    try:
+        await store.read(partition, max(offset, store.bounds(partition).log_start_offset), 1)
+    except LogMQError:
+        return False
+    return True

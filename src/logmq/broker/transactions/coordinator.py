@@ -197,10 +197,13 @@ class TransactionCoordinator:
 
         return await self._change(id, change)
 
-    async def end(self, id: str, producer: ProducerIdentity, *, commit: bool, raises_epoch: bool) -> ProducerIdentity:
+    async def end(
+        self, id: str, producer: ProducerIdentity, *, commit: bool, raises_epoch: bool, may_not_have_begun: bool = False
+    ) -> ProducerIdentity:
         """Commit or abort the producer's transaction, and return what its next one is to have.
 
-        `raises_epoch` gives it a new epoch. Durability: when it returns; everybody knows the outcome then.
+        `raises_epoch` gives it a new epoch. With `may_not_have_begun`, an abort succeeds if no transaction is open.
+        Durability: when it returns; everybody knows the outcome then.
         Raises: UnknownProducer, TransactionFenced, InvalidTransactionState.
         """
 
@@ -212,6 +215,8 @@ class TransactionCoordinator:
             row = self._owned(id, producer)
             if row.phase is not Phase.ONGOING:
                 if not raises_epoch:
+                    if may_not_have_begun and not commit:
+                        return row.identity
                     return _repeated_end(row, commit=commit)
                 if commit:
                     raise InvalidTransactionState(f"{id!r} has no transaction to commit")

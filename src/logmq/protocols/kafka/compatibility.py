@@ -136,6 +136,11 @@ DIFFERENCES: Mapping[str, Difference] = {
         "repeats the answer",
         "PRODUCER_FENCED",
     ),
+    "unbegun_abort": Difference(
+        "librdkafka 2 aborts a transaction whose first AddPartitionsToTxn was lost, as in a failover",
+        "INVALID_TXN_STATE, which is fatal for the producer",
+        "confirms the abort",
+    ),
     "first_sequence": Difference(
         "a producer's first batch in a partition has a sequence number above 0",
         "stores it; with transaction version 2, OUT_OF_ORDER_SEQUENCE_NUMBER",

@@ -10,6 +10,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.clock import Clock
 from logmq.config import Config
 from logmq.model import TopicPartition
+from logmq.protocols.kafka.client_software import ClientSoftware
 from logmq.protocols.kafka.former_members import FormerMember
 from logmq.protocols.kafka.repeats import Repeats
 from logmq.protocols.kafka.sasl import Sasl
@@ -48,6 +49,7 @@ class KafkaContext:
     shared: SharedState
     sasl: Sasl = field(default_factory=Sasl)
     repeats: Repeats = field(default_factory=Repeats)
+    software: ClientSoftware = field(default_factory=ClientSoftware)
     former_member: FormerMember = field(default_factory=FormerMember)
     on_close: dict[object, Callable[[bool], None]] = field(default_factory=dict)
     """What to call when the connection has ended, by who asks for it. The argument is whether the broker closed it."""

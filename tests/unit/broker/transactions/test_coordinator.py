@@ -13,8 +13,9 @@ from tests.unit.protocols.kafka.test_transactions import ORDERS, SECOND, add, be
 from logmq.broker.transactions import coordinator, transaction
 from logmq.broker.transactions.transaction import Phase, ProducerIdentity
 from logmq.config import HOUR
-from logmq.errors import Throttled, TransactionFenced
+from logmq.errors import PartitionUnreadable, RetriableError, Throttled, TransactionFenced
 from logmq.limits import TRANSACTIONAL_ID_RETENTION_MS
+from logmq.protocols.kafka.errors import group_code
 
 
 @pytest.fixture
@@ -137,3 +138,28 @@ async def test_the_number_of_transactional_ids_is_limited(tmp_path: Path, monkey
         await begin(client, "third")
     async with admin_session(tmp_path) as client:
         assert sorted(row.id for row in client.broker.transactions.rows()) == ["pay", "third"]
+
+
+@pytest.mark.parametrize(
+    ("name", "version", "code"),
+    [
+        ("librdkafka", "2.3.0", ErrorCode.none),
+        ("confluent-kafka-python", "1.9.2-rdkafka-1.9.2", ErrorCode.invalid_txn_state),
+        ("kgo", "2.0.0", ErrorCode.invalid_txn_state),
+    ],
+)
+async def test_an_abort_after_a_commit_is_confirmed_only_if_it_cannot_mean_that_commit(
+    client: AdminSession, name: str, version: str, code: ErrorCode
+) -> None:
+    await client.ask("api_versions", 3, client_software_name=name, client_software_version=version)
+    producer = await begin(client)
+    await add(client, producer)
+    await end(client, producer, version=3)
+    assert (await end(client, producer, commit=False, version=3)).error_code is code
+
+
+def test_every_retriable_error_makes_a_client_repeat_its_commit() -> None:
+    """After any other code, librdkafka aborts a transaction that may have been committed."""
+    retried = {ErrorCode.not_coordinator, ErrorCode.coordinator_not_available, ErrorCode.coordinator_load_in_progress}
+    for kind in (RetriableError, PartitionUnreadable, *RetriableError.__subclasses__()):
+        assert group_code(kind.__new__(kind)) in retried

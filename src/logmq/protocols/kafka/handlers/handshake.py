@@ -59,6 +59,7 @@ def api_versions_frame(frame: Frame, context: KafkaContext) -> Answer:
         count_error(API_VERSIONS, code, context)
         return respond(frame, write_response(API_VERSIONS, frame.version, {"error_code": code, "api_keys": ()}))
     client = getattr(request, "client_software_name", "")
+    context.software.identify(client, getattr(request, "client_software_version", ""))
     return respond(frame, _versions_body(frame.version, client == _JAVA))
 
 

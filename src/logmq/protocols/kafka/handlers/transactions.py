@@ -211,7 +211,13 @@ async def end_txn(request: requests.EndTxn, context: KafkaContext) -> Fields:
     try:
         context.access.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, id)
         coordinator = context.broker.transactions.of(id)
-        producer = await coordinator.end(id, producer, commit=request.committed, raises_epoch=raises_epoch)
+        producer = await coordinator.end(
+            id,
+            producer,
+            commit=request.committed,
+            raises_epoch=raises_epoch,
+            may_not_have_begun=context.software.aborts_unbegun_transactions,
+        )
     except LogMQError as error:
         code, producer = transaction_code(error, request.__version__, _PRODUCER_FENCED_SINCE), NOBODY
     return {

@@ -308,6 +308,9 @@ LOGIN_FAILURES_A_MINUTE_OF_USER = 120.0
 LOGIN_PLACES_MAX = 10_000
 """Addresses and users whose failures are remembered, and pairs of them that have succeeded; some 200 bytes each."""
 
+SECURITY_AGE_MAX_S = 2.0
+"""How long a broker of a cluster acts on users and rules that etcd has not confirmed."""
+
 SECURITY_RELOAD_INTERVAL_S = 1.0
 """The least time between two reloads of users and rules when a cluster changes: ten thousand take a fifth of a
 second."""

@@ -22,9 +22,11 @@ from math import inf
 from typing import Any, cast
 
 from logmq.config import Config
+from logmq.errors import RetriableError
 from logmq.limits import LOGIN_TIME_MAX_S
 from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name
+from logmq.security.freshness import Freshness
 
 _log = logger(__name__)
 
@@ -142,6 +144,13 @@ class ClientConnection(asyncio.BaseProtocol):
         if self._is_paused and self._is_open():
             self._is_paused = False
             self.transport.resume_reading()
+
+    async def _wait_for_rules(self, freshness: Freshness) -> None:
+        """Wait until requests can be authorized again, or disconnect the client so that it tries another broker."""
+        try:
+            await freshness.wait()
+        except RetriableError:
+            self.abort()
 
     # -- draining and closing ----------------------------------------------------------------------------------------
 

@@ -94,6 +94,8 @@ async def open_topic(origin: Origin, name: str, format: Format, needs_keys: Need
 
     Raises: NotAuthorized, and as `Topics.ensure` and `Conversions.prepare_for_keys`.
     """
+    if origin.security.freshness is not None:  # a WebSocket or a long upload was admitted some time ago
+        await origin.security.freshness.wait()
     origin.session.access.require(_WRITE, _TOPIC, name)
     try:
         topic = origin.broker.topics.get(name)

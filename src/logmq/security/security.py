@@ -17,6 +17,7 @@ from logmq.security.access import ALL, NOTHING, Access, Operation, ResourceType,
 from logmq.security.access_rules import AccessRules, Authorizer
 from logmq.security.audit import Audit
 from logmq.security.authenticator import Authenticator
+from logmq.security.freshness import Freshness
 from logmq.security.hashing import Hashing
 from logmq.security.live_sessions import LiveSessions
 from logmq.security.quotas import Quotas
@@ -33,6 +34,7 @@ _log = logger(__name__)
 
 _SECRETS = "secret"
 _DECOYS = "decoys"
+_CONFIRM_INTERVAL_S = 0.5
 
 
 class Security:
@@ -40,6 +42,9 @@ class Security:
 
     def __init__(self, meta: Meta, config: Config, clock: Clock, secret: bytes) -> None:
         self.required = config.authentication == "required"
+        self.freshness: Freshness | None = None
+        """Set if other brokers can revoke rights. Protocols check it before they authorize a request."""
+        self._meta = meta
         self.metrics = LoginMetrics()
         self._superusers = frozenset(config.superusers)
         self._hashing = Hashing()
@@ -62,6 +67,8 @@ class Security:
     async def open(cls, meta: Meta, config: Config, clock: Clock) -> Security:
         """Load users, tokens, quotas and rules. Raises: Unavailable, StartupError."""
         security = cls(meta, config, clock, await _secret(meta))
+        if security.required and config.cluster is not None:
+            security.freshness = Freshness(config.cluster_lease_ms / 1000)
         await security.reload()
         return security
 
@@ -81,14 +88,30 @@ class Security:
         changed.set()  # changes since `open` were not announced
         on_change(changed.set)
         while True:
-            await changed.wait()
-            changed.clear()
+            began_s = asyncio.get_running_loop().time()
             try:
-                await self.reload()
+                has_changed = await self._catch_up(changed, began_s)
             except LogMQError as error:
                 _log.warning("cannot reload users and rules; keeping the current ones", extra={"reason": str(error)})
                 changed.set()
-            await asyncio.sleep(SECURITY_RELOAD_INTERVAL_S)
+                has_changed = True
+            if has_changed:
+                await asyncio.sleep(SECURITY_RELOAD_INTERVAL_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(None if self.freshness is None else began_s + _CONFIRM_INTERVAL_S):
+                    await changed.wait()
+
+    async def _catch_up(self, changed: asyncio.Event, now_s: float) -> bool:
+        """Reload if anything has changed, and return whether it has. Raises: as `reload`."""
+        if self.freshness is not None:
+            await self._meta.refresh()  # sets `changed` if there is news
+        has_changed = changed.is_set()
+        if has_changed:
+            changed.clear()
+            await self.reload()
+        if self.freshness is not None:
+            self.freshness.confirm(now_s)
+        return has_changed
 
     async def delete_user(self, name: str) -> None:
         """Delete a user and its tokens, and end its sessions. Raises: UnknownUser, Unavailable, DiskFull."""

@@ -42,6 +42,7 @@ from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
 from logmq.protocols.kafka.intake import Intake, Reservation
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.security.buckets import Bucket
+from logmq.security.freshness import Freshness
 from logmq.wire.job_messages import TAKE_JOBS
 
 T = TypeVar("T")
@@ -248,7 +249,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         """Whether a request for this API has to wait."""
         if self._task is not None or self._backpressure is not None or self._is_stuck or self._is_gone:
             return True
-        if self._quota_timer is not None:
+        freshness = self._context.security.freshness
+        if self._quota_timer is not None or (freshness is not None and self._has_stale_rules(freshness)):
             return True
         if key != PRODUCE:
             if self._in_flight:
@@ -261,6 +263,13 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         if self._backpressure is not None:
             self._backpressure.add_done_callback(self._end_backpressure)
         return self._backpressure is not None
+
+    def _has_stale_rules(self, freshness: Freshness) -> bool:
+        """Whether users and rules are too old to act on. If so, `_process_requests` is called after the wait."""
+        is_stale = freshness.is_stale()
+        if is_stale:
+            self._block_on(self._loop.create_task(self._wait_for_rules(freshness)))
+        return is_stale
 
     def _is_over_quota(self, bucket: Bucket | None) -> bool:
         """Whether the client's user has to wait. If so, `_process_requests` is called after the wait."""

@@ -174,6 +174,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if self._ending is not _IN_USE:
             return
         session, in_flight = self._session, self._in_flight
+        freshness = self._security.freshness
         # Inlined, because a client that awaits each answer runs this for every message.
         if not (
             in_flight.gathered
@@ -183,6 +184,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             or self._output.full
             or self._parser.is_busy
             or session.rates.produce is not None
+            or (freshness is not None and freshness.is_stale())
         ):
             worker = self._worker
             if worker is not None and session.rates.fetch is None:
@@ -269,7 +271,11 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _dispatch(self, request: Request) -> None:
         """Answer a request, start a task that will, or hold the request back."""
-        if not self._session.admitted and type(request) not in BEFORE_LOGIN:
+        freshness = self._security.freshness
+        if freshness is not None and freshness.is_stale():
+            self._held = request
+            self._block_on(self._wait_for_rules(freshness))
+        elif not self._session.admitted and type(request) not in BEFORE_LOGIN:
             self._refuse_unauthenticated(request)
         elif type(request) is ProduceMessages:
             if self._has_capacity():

@@ -25,7 +25,7 @@ from logmq.errors import AuthenticationFailed, LogMQError, NotAuthenticated
 from logmq.metrics import ProtocolMetrics
 from logmq.protocols.http.access.guard import SAFE_METHODS, is_own_origin
 from logmq.protocols.http.access.logins import Logins, login_name_of
-from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_problem, headers_of, problem_of
+from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_error, answer_problem, headers_of, problem_of
 from logmq.security.access import ALL, CLUSTER_NAME, Access, ResourceType
 from logmq.security.authenticator import Authenticator
 from logmq.security.security import Security
@@ -62,6 +62,14 @@ class SessionMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """See ASGI."""
         if scope["type"] in {"http", "websocket"}:
+            freshness = self._security.freshness
+            if freshness is not None and not _is_open(scope["path"]) and scope["path"] != _METRICS:
+                try:
+                    await freshness.wait()
+                except LogMQError as error:
+                    await answer_error(error, scope["path"])(scope, receive, send)
+                    return
+
             connection = HTTPConnection(scope)
             client = scope.get("client")
             certificate = scope.get("extensions", {}).get(PEER)

@@ -155,3 +155,24 @@ def test_an_object_that_the_chain_needs_is_missing(etcd: Etcd, tmp_path: Path) -
         objects[-1].write_bytes(kept)
         until(lambda: successor.ask(b"CONSUME t 7") == [b"MESSAGE 7 3 two"])
         assert "Traceback" not in successor.output.text
+
+
+@pytest.mark.long
+def test_a_committed_offset_returns_with_its_object(etcd: Etcd, tmp_path: Path) -> None:
+    """Without a restart. Until then, asking for it is an error."""
+    with Brokers(tmp_path, etcd.address) as brokers:
+        with brokers.start() as broker:
+            broker.await_ready()
+            assert broker.ask(b"PRODUCE t one", b"COMMIT billing t 7") == [b"OK 0", b"OK"]
+        files = [file for file in (tmp_path / "objects").rglob("*") if file.is_file()]
+        removed = {file: data for file in files if b'"group":"billing"' in (data := file.read_bytes())}
+        for file in removed:
+            file.unlink()
+
+        broker = brokers.start()
+        broker.await_ready()
+        assert broker.ask(b"COMMITTED billing t")[0].startswith(b"ERR DAMAGED")
+        for file, data in removed.items():
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_bytes(data)
+        until(lambda: broker.ask(b"COMMITTED billing t") == [b"OFFSET 7"])

@@ -14,6 +14,7 @@ import grpc
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 from etcd3aio.auth import AuthService
+from etcd3aio.maintenance import MaintenanceService
 from tests.certificates import Authority
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers
@@ -23,7 +24,7 @@ from tests.ports import refusing_address
 from logmq.errors import StartupError
 from logmq.storage.cluster import etcd_space
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.services import ServiceTimeout, until_answered
+from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, until_answered
 from logmq.storage.cluster.status import status_of
 
 # -- certificates ----------------------------------------------------------------------------------------------------
@@ -300,6 +301,20 @@ def test_a_full_etcd(tmp_path: Path, away_s: float) -> None:
             assert client.line() == b"OK 7"
         await_readiness(leader.port, 200)
         assert leader.ask(b"CONSUME t 7") == [b"MESSAGE 7 3 two"]
+
+
+async def test_a_full_etcd_is_noticed_without_the_right_to_its_status(
+    etcd: Etcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise ServiceRefused("permission denied")
+
+    monkeypatch.setattr(MaintenanceService, "status", refuse)
+    keys = await EtcdKeys.connect(f"etcd://{etcd.address}/alarms")
+    for action in ("ACTIVATE", "DEACTIVATE"):
+        etcd.call("maintenance/alarm", action=action, memberID=1, alarm="NOSPACE")
+        assert (await keys.status()).is_full == (action == "ACTIVATE")
+    await keys.close()
 
 
 async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:

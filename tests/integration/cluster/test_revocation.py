@@ -12,7 +12,7 @@ import httpx
 import pytest
 from confluent_kafka import Producer
 from tests.integration.broker import environment
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
 
@@ -65,3 +65,26 @@ def test_requests_wait_for_etcd_and_are_then_judged_by_the_new_rules(etcd: Etcd,
             assert [record["value"] for record in records] == ["before"] * 3 + ["allowed"]
             assert bob.line().startswith(b"ERR NOT_AUTHENTICATED")
             assert posting.result() == 401
+
+
+@pytest.mark.long
+def test_waiting_requests_end_with_the_lease_and_the_broker_rejoins(etcd: Etcd, tmp_path: Path) -> None:
+    with (
+        Brokers(tmp_path, etcd.address, flags=["--authentication=required"]) as brokers,
+        TcpProxy(etcd.address) as proxy,
+    ):
+        user(brokers, "add", "root", "--superuser")
+        broker = brokers.start(etcd=proxy.address)
+        broker.await_ready()
+        url = f"http://127.0.0.1:{broker.port}/topics"
+        with broker.client(timeout_s=30) as root:
+            assert root.ask(f"AUTH root {PASSWORD}".encode()) == b"OK"
+            proxy.freeze()
+            time.sleep(SECURITY_AGE_MAX_S)
+            root.send(b"PRODUCE t held\n")
+            assert httpx.get(url, auth=("root", PASSWORD), timeout=30).status_code == 503
+            time.sleep(2)  # the lease was renewed at another moment than the rules were confirmed
+        proxy.mend()
+        await_rejoin(broker)
+        assert httpx.get(f"{url}/t", auth=("root", PASSWORD), timeout=30).status_code == 404
+        assert "Traceback" not in broker.output.text

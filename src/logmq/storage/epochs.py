@@ -10,7 +10,7 @@ These are the leader epochs of Kafka's protocol (KIP-101, KIP-320). Their number
 copy of a directory cannot know which ones were used after it was made.
 
 A start that may have lost data also records a `Loss`, which ends the memberships and transactions from before it.
-No leader of a cluster removes what another one has shown, so a cluster stays in one epoch.
+No leader of a cluster removes what another one has shown, so a cluster opens an epoch only after a loss.
 
 This module does no I/O and reads no clock.
 """
@@ -28,7 +28,7 @@ from logmq.model import TopicMetadata
 
 ENTRY_KIND = "epoch"
 CURRENT, HISTORY = "current", "history"
-"""The keys of the entries in `Meta`. Only a single broker has a history."""
+"""The keys of the entries in `Meta`. A cluster keeps its history in another form, see cluster/loss.py."""
 
 _FIRST_SECOND = 1_767_225_600
 """The start of 2026, from which epochs count seconds."""
@@ -64,7 +64,7 @@ class Epochs(Struct, frozen=True):
     current: int = 0
     loss: Loss = Loss()
     ends: Mapping[int, TopicEnds] | None = None
-    """By topic id. None if no epoch has ever ended, as in a cluster."""
+    """By topic id. None if no epoch has ever ended, as in a cluster that never lost data."""
 
     def end_of(self, epoch: int, topic: TopicMetadata, index: int) -> EpochEnd | None:
         """Up to where a partition is still as it was in `epoch`; None if all of it is.
@@ -86,7 +86,7 @@ class Epochs(Struct, frozen=True):
 
     @property
     def follows_loss(self) -> bool:
-        """Whether this run of a single broker began with a loss."""
+        """Whether the current epoch began with a loss."""
         return self.ends is not None and 0 < self.loss.epoch == self.current
 
     def is_before_loss(self, epoch: int) -> bool:

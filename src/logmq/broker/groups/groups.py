@@ -78,6 +78,7 @@ class Groups:
         self._clock = clock
         self._queue_registry = queue_registry
         self._queues = queues
+        self._is_alone = router is None
         self.expected = ExpectedMembers(clock)
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
@@ -98,8 +99,19 @@ class Groups:
         await offsets.retain([topic.name for topic in self._topics])
         if self._store.epochs.follows_loss:
             with suppress(DiskFull):
-                await offsets.lower_to_ends()
+                await offsets.lower_to_ends(self._end_after_loss)
         return OffsetsPartition(offsets, self._coordinate)
+
+    def _end_after_loss(self, partition: TopicPartition, committed: StoredOffset) -> int | None:
+        """Where the last loss of data left the partition; None if that does not concern this offset."""
+        if self._is_alone:
+            return self._store.bounds(partition).high_watermark if self._store.leads(partition) else None
+        # In a cluster, a table is loaded again after each failover, when the logs have long grown.
+        epochs = self._store.epochs
+        if committed.committed_ms >= epochs.loss.time_ms or partition.topic not in self._topics.names():
+            return None
+        end = epochs.end_of(epochs.loss.epoch - 1, self._topics.get(partition.topic), partition.index)
+        return None if end is None else end.offset
 
     def _coordinate(self, offsets: CommittedOffsets) -> GroupCoordinator:
         from logmq.broker.groups.coordinator import GroupCoordinator  # noqa: PLC0415 - only with groups

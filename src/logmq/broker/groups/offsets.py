@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import starmap
 from json.encoder import encode_basestring_ascii as quoted
 from typing import Any, NamedTuple
@@ -216,17 +216,17 @@ class CommittedOffsets(Table[OffsetsRow]):
         for topic in known - set(topics):
             await self.forget_topic(topic)
 
-    async def lower_to_ends(self) -> None:
+    async def lower_to_ends(self, end_of: Callable[[TopicPartition, StoredOffset], int | None]) -> None:
         """Move offsets that are beyond the end of their log back to it, since new records will get those offsets.
 
-        A single broker calls this after a loss of data. They are moved even if that cannot be stored.
+        This follows a loss of data. An offset stays if `end_of` returns None. They move even if that cannot be stored.
         Durability and errors: as for `commit`.
         """
         moved = [
             OffsetEntry(group, partition, StoredOffset(end, committed.committed_ms, committed.metadata))
             for group, offsets in self._groups.items()
             for partition, committed in offsets.items()
-            if self.store.leads(partition) and committed.offset > (end := self.store.bounds(partition).high_watermark)
+            if (end := end_of(partition, committed)) is not None and committed.offset > end
         ]
         for entry in moved:
             self._set(entry)

@@ -1,4 +1,4 @@
-"""`logmq cluster`: try a cluster on this machine, inspect one, drain a broker, clean up and check objects."""
+"""`logmq cluster`: try a cluster on this machine, and inspect, maintain, back up or recover one."""
 
 from __future__ import annotations
 
@@ -302,7 +302,53 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @cluster.command()
 @cluster_option
 @objects_option
-def verify(cluster: str, objects: str) -> None:
+@click.argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
+def backup(cluster: str, objects: str, target: str) -> None:
+    """Copy a cluster to another bucket or directory, while its brokers run.
+
+    TARGET must be empty or hold an earlier backup, which is then updated. Restore it with `logmq cluster recover`.
+    """
+    from logmq.storage.cluster.inspection import back_up  # noqa: PLC0415 - an extra
+
+    done = asyncio.run(back_up(cluster, objects, target))
+    for name in done.missing:
+        click.echo(f"{name} is missing in the cluster, and so in the backup; see logmq cluster verify")
+    click.echo(
+        f"backed up {done.object_count:,} objects, {done.copied_count:,} of them new ({done.copied_size:,} bytes)",
+        err=True,
+    )
+    if done.missing:
+        raise SystemExit(ExitCode.REFUSED)
+
+
+@cluster.command()
+@cluster_option
+@objects_option
+@click.option("--accept-loss", is_flag=True, help="Give up data that the object store lacks, and begin a new epoch.")
+def recover(cluster: str, objects: str, accept_loss: bool) -> None:
+    """Rebuild etcd from the cluster's object store, or from a backup.
+
+    It refuses while brokers use the objects. A backup becomes the cluster's object store.
+    """
+    from logmq.storage.cluster import inspection  # noqa: PLC0415 - an extra
+
+    click.echo("making sure that no broker uses these objects; this takes about 15 s", err=True)
+    done = asyncio.run(inspection.recover(cluster, objects, accepts_loss=accept_loss))
+    if done.loss is not None:
+        click.echo(f"a new epoch begins, since the newest data may be lost: {done.loss}", err=True)
+    click.echo(f"recovered {done.topic_count:,} topics; start the brokers with this --cluster and --objects", err=True)
+
+
+@cluster.command()
+@click.option(
+    "--cluster",
+    metavar="URL",
+    envvar="LOGMQ_CLUSTER",
+    show_envvar=True,
+    help="The cluster's etcd. Leave it out to check a backup, or a cluster whose etcd is lost.",
+)
+@objects_option
+def verify(cluster: str | None, objects: str) -> None:
     """Verify the checksums of all stored data.
 
     Reads every object that the lanes use; changes nothing.

@@ -3,28 +3,32 @@
 Every leader writes down the last commit of each of its lanes, and the numbers that were given out last: after the first
 commit in a while, every few seconds while there are more, and a second after the last one.
 
-    acknowledged/<incarnation>/<number>     JSON: {"lanes": {lane: commit number}, "counters": {name: next number}}
+    acknowledged/<incarnation>/<number>     JSON: a `Note`
 
-Neither ever decreases. So if the keys have a lower one, they are older than the objects: etcd was restored from an old
-snapshot. Then objects must not be taken for garbage because the keys do not name them, and no number may be given out
-again; restoring.py brings the keys up to date. A backup that is copied in the order of names has these objects first,
-and everything that they speak of after them.
+These numbers never decrease. So if the keys have a lower one, they are older than the objects. Then objects must not be
+taken for garbage because the keys do not name them, and no number may be given out again; restoring.py brings the keys
+up to date. The notes also tell it which commits it must find.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
+
+import msgspec
 
 from logmq.clock import Clock
 from logmq.log_relay import logger
-from logmq.storage.cluster.formats import ACKNOWLEDGED, BROKERS, COUNTERS, FIRST_LANE, LANES, decode_head
+from logmq.storage.cluster.catalog import LATEST, belongs_to, decode_latest, generation_of, heads_in, list_catalogs
+from logmq.storage.cluster.formats import ACKNOWLEDGED, BROKERS, COUNTERS, FIRST_LANE, LANES, Head
 from logmq.storage.cluster.identity import ForeignObjects
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.partitions import Partitions
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
+from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout
 
 _log = logger(__name__)
 
@@ -33,29 +37,40 @@ _TIDY_EVERY = 60
 """After this many notes, the redundant notes of dead brokers are deleted."""
 _SIZE_MAX = 64 * 1024
 _NUMBERS = ("log_id", "producer_id", "node_id")
+_NAME = re.compile(r"acknowledged/[^/]+/\d{12}")
 
 
 @dataclass(slots=True)
 class Note:
-    """The last commit by lane, and the next number by counter."""
+    """The last commit and the term by lane, and the next number by counter."""
 
     lanes: dict[int, int] = field(default_factory=dict)
     counters: dict[str, int] = field(default_factory=dict)
+    terms: dict[int, int] = field(default_factory=dict)
+    """Empty in notes of earlier versions."""
+
+    @classmethod
+    def of(cls, heads: Mapping[int, Head]) -> Note:
+        """The note about these heads, without counters."""
+        numbers = {lane: head.commit_number for lane, head in heads.items()}
+        return cls(numbers, terms={lane: head.term for lane, head in heads.items()})
 
     def add(self, other: Note) -> None:
         """Raise each number to that of the other note, if that is higher."""
         _raise_to(self.lanes, other.lanes)
         _raise_to(self.counters, other.counters)
+        _raise_to(self.terms, other.terms)
 
     def beyond(self, other: Note) -> Note:
         """The numbers that are higher in this note than in the other."""
         return Note(
             {lane: number for lane, number in self.lanes.items() if number > other.lanes.get(lane, 0)},
             {name: number for name, number in self.counters.items() if number > other.counters.get(name, 0)},
+            {lane: term for lane, term in self.terms.items() if term > other.terms.get(lane, 0)},
         )
 
     def __bool__(self) -> bool:
-        return bool(self.lanes or self.counters)
+        return bool(self.lanes or self.counters or self.terms)
 
 
 def _raise_to(numbers: dict, others: Mapping) -> None:  # type: ignore[type-arg]
@@ -63,22 +78,29 @@ def _raise_to(numbers: dict, others: Mapping) -> None:  # type: ignore[type-arg]
         numbers[key] = max(number, numbers.get(key, 0))
 
 
-async def read(objects: Objects, names: Iterable[str]) -> dict[str, Note]:
-    """The notes of these names that still exist. Raises: OutcomeUnknown."""
+async def _names(objects: Objects) -> list[str]:
+    return [name for name in await objects.names(ACKNOWLEDGED) if _NAME.fullmatch(name)]
+
+
+async def _read(objects: Objects, names: Iterable[str]) -> dict[str, Note]:
+    """The notes of these names that still exist. Raises: ServiceTimeout."""
     found: dict[str, Note] = {}
     for name in names:
-        try:
-            fields = json.loads(await objects.get(name, 0, _SIZE_MAX))
-        except (ObjectMissing, ValueError):
-            continue  # replaced in the meantime, or damaged
-        found[name] = Note({int(lane): number for lane, number in fields["lanes"].items()}, fields["counters"])
+        with suppress(ObjectMissing, msgspec.DecodeError, ValueError):  # replaced in the meantime, or damaged
+            found[name] = msgspec.json.decode(await objects.get(name, 0, _SIZE_MAX), type=Note)
     return found
 
 
-async def in_keys(keys: Keys) -> Note:
-    """The commit numbers and counters that etcd has. Raises: OutcomeUnknown."""
-    heads = {int(key.removeprefix(LANES)): decode_head(one.value) for key, one in (await keys.under(LANES)).items()}
-    return Note({lane: head.commit_number for lane, head in heads.items()}, await _counters(keys))
+async def read_notes(objects: Objects) -> list[Note]:
+    """All notes. Raises: ServiceTimeout."""
+    return list((await _read(objects, await _names(objects))).values())
+
+
+async def replace_notes(objects: Objects, author: str, heads: Mapping[int, Head]) -> None:
+    """Replace all notes by one about the heads that a recovery has decided on. Raises: ServiceTimeout."""
+    names = await _names(objects)
+    await objects.put(f"{ACKNOWLEDGED}{author}/{1:012d}", msgspec.json.encode(Note.of(heads)))
+    await objects.delete(names)
 
 
 async def _counters(keys: Keys) -> dict[str, int]:
@@ -87,24 +109,39 @@ async def _counters(keys: Keys) -> dict[str, int]:
     return {name: fields[name] for name in _NUMBERS if name in fields}
 
 
-async def unknown_to_keys(keys: Keys, objects: Objects) -> Note:
-    """What was acknowledged, and the keys do not know; nothing unless they are from an old snapshot.
+async def is_outdated(keys: Keys, objects: Objects) -> bool:
+    """Whether etcd lacks something that the objects show, or is a restored copy and therefore may.
 
-    Raises: OutcomeUnknown.
+    Raises: ForeignObjects: only an operator can decide that this etcd is to have the objects. ServiceTimeout.
     """
-    known = Note()
-    for note in (await read(objects, await objects.names(ACKNOWLEDGED))).values():
-        known.add(note)
-    return known.beyond(await in_keys(keys))  # the keys last, as they may only be newer then
+    listing = await list_catalogs(objects)
+    if listing.backups:
+        raise ForeignObjects("the objects are a backup: restore it into an empty etcd with logmq cluster recover")
+    notes = await read_notes(objects)
+
+    # The keys are read last, as they can only be newer then.
+    latest = decode_latest(await keys.get(LATEST))
+    newest = listing.newest
+    if latest is not None and not belongs_to(latest.name, keys):
+        return True
+    if newest is not None and (latest is None or not latest.knows(newest)):
+        if latest is not None and not belongs_to(newest, keys):
+            raise ForeignObjects(
+                f"these objects now belong to another etcd or cluster name (generation {generation_of(newest)}): check"
+                " --cluster and --objects, or move the cluster to this etcd with logmq cluster recover"
+            )
+        return True
+    known = Note.of(heads_in(await keys.under(LANES)))
+    known.counters = await _counters(keys)
+    return any(note.beyond(known) for note in notes)
 
 
 async def check_keys(keys: Keys, objects: Objects) -> None:
-    """Check that the keys are not older than the objects. Raises: ForeignObjects, OutcomeUnknown."""
-    unknown = await unknown_to_keys(keys, objects)
-    if unknown:
+    """Check that etcd speaks for the objects. Raises: ForeignObjects, ServiceTimeout."""
+    if await is_outdated(keys, objects):
         raise ForeignObjects(
-            "etcd is older than the objects, as after restoring an old snapshot: it lacks the last commits of"
-            f" {len(unknown.lanes)} lanes; the next broker that starts brings it up to date"
+            "etcd is older than the objects, as after restoring an old snapshot: start a broker, which brings it up to"
+            " date, or run logmq cluster recover"
         )
 
 
@@ -117,8 +154,8 @@ class Notes:
         self._objects = objects
         self._clock = clock
         self._number = 0
-        self._seen: dict[int, int] = {}
-        self._written: dict[int, int] = {}
+        self._seen = Note()
+        self._written = Note()
         self._names: list[str] = []
         """Those that may exist."""
         self._due_s = clock.monotonic()
@@ -138,14 +175,15 @@ class Notes:
         if at_once and self._writing is not None:
             await asyncio.wait([self._writing])
 
-    def _lanes(self) -> dict[int, int]:
-        return {lane.id: lane.commit_number for lane in self._partitions.lanes.values() if lane.commit_number}
+    def _lanes(self) -> Note:
+        return Note.of({lane: head for lane, head in self._leadership.heads.items() if head.commit_number})
 
     def _start(self) -> None:
-        lanes = self._lanes()
-        if any(self._written.get(lane) != number for lane, number in lanes.items()):
+        note = self._lanes()
+        if note.beyond(self._written):
+            note.add(self._written)
             self._due_s = self._clock.monotonic() + _BUSY_INTERVAL_S
-            self._writing = asyncio.get_running_loop().create_task(self._write({**self._written, **lanes}))
+            self._writing = asyncio.get_running_loop().create_task(self._write(note))
             self._writing.add_done_callback(self._end)
 
     def _end(self, writing: asyncio.Task[None]) -> None:
@@ -153,15 +191,16 @@ class Notes:
         if not writing.cancelled() and isinstance(error := writing.exception(), Exception):
             _log.debug("writing the note of acknowledged commits failed; will retry", extra={"reason": str(error)})
 
-    async def _write(self, lanes: dict[int, int]) -> None:
-        """`lanes` includes those that others lead now. Raises: OutcomeUnknown."""
+    async def _write(self, note: Note) -> None:
+        """`note` includes the lanes that others lead now. Raises: ServiceTimeout."""
         own = f"{ACKNOWLEDGED}{self._leadership.incarnation}/"
-        note = {"lanes": lanes, "counters": await _counters(self._leadership.keys)}
+        with suppress(ServiceTimeout):  # the note matters most when etcd has just been lost
+            note.add(Note(counters=await _counters(self._leadership.keys)))
         self._number += 1
         name = f"{own}{self._number:012d}"
         before, self._names = self._names, [*self._names, name]
-        await self._objects.put(name, json.dumps(note).encode())
-        self._written = lanes
+        await self._objects.put(name, msgspec.json.encode(note))
+        self._written = note
         await self._objects.delete(before)
         self._names = [name]
         if self._number % _TIDY_EVERY == 1 and FIRST_LANE in self._partitions.lanes:
@@ -169,9 +208,9 @@ class Notes:
 
     async def _tidy(self) -> None:
         """Delete notes of dead brokers that others repeat or exceed."""
-        names = await self._objects.names(ACKNOWLEDGED)
+        names = await _names(self._objects)
         living = {key.removeprefix(BROKERS) for key in await self._leadership.keys.under(BROKERS)}
-        notes = await read(self._objects, names)
+        notes = await _read(self._objects, names)
         for name in [name for name in notes if name.split("/")[1] not in living]:
             others = Note()
             for other, note in notes.items():

@@ -17,15 +17,16 @@ from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
 from logmq.log_relay import logger
+from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.cost import publish_rates
 from logmq.storage.cluster.etcd_space import watch_space
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
-from logmq.storage.cluster.identity import ForeignObjects, check, claim
+from logmq.storage.cluster.identity import ForeignObjects, claim
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.lease import renew
 from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
-from logmq.storage.cluster.restoring import restore
+from logmq.storage.cluster.restoring import bring_up_to_date
 from logmq.storage.cluster.services.counting import CountedObjects
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.own_address import own_address
@@ -41,7 +42,6 @@ from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.succession import evict_predecessor, place_of, this_machine
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Node
-from logmq.storage.epochs import ENTRY_KIND, decode_current
 from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
@@ -49,8 +49,6 @@ _log = logger(__name__)
 
 LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""
-_RESTORE_TIMEOUT_S = 10.0
-"""How long a start waits for brokers of an old snapshot of etcd, beyond their leases."""
 _ELECTION_TIMEOUT_S = 15.0
 """How long a start waits for etcd to elect a leader, as is likely when a machine has just died."""
 _PROBE_TIMEOUT_S = 10.0
@@ -104,7 +102,6 @@ class ClusterEngine:
                 await until_answered(partial(keys.commit, leadership.alive, {DRAINS + leadership.incarnation: b""}))
             await until_answered(partial(claim, keys, objects))
             await member.open()
-            member.store.epochs = decode_current(await member.meta.entries(ENTRY_KIND))
         for work in (member.run(), until_answered(member.store.report_missing)):
             stack.callback(asyncio.create_task(work).cancel)
         member.store.cluster_metrics.object_requests = objects.counts
@@ -144,6 +141,7 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
     stack.push_async_callback(keys.close)
     meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.forget)
+    stack.push_async_callback(wait_for_brokers, keys)
     return meta
 
 
@@ -176,8 +174,7 @@ async def _announce(keys: Keys, objects: Objects, config: Config, address: tuple
 async def _announce_once(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
     """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
     incarnation = f"{int(time.time() * 1000):012x}-{uuid4().hex[:8]}"
-    await check(keys, objects)
-    await _bring_up_to_date(keys, objects, config)
+    await bring_up_to_date(keys, objects, config, SYSTEM_CLOCK)
     machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
     others = await evict_predecessor(keys, address, machine)
     meta = ClusterMeta(keys, incarnation, {}, config, SYSTEM_CLOCK)
@@ -185,17 +182,6 @@ async def _announce_once(keys: Keys, objects: Objects, config: Config, address: 
     said = announcement(node, __version__, machine)
     presence = await keys.announce(BROKERS + incarnation, said, config.cluster_lease_ms / 1000)
     return _Announced(node, Leadership(keys, incarnation, presence), presence)
-
-
-async def _bring_up_to_date(keys: Keys, objects: Objects, config: Config) -> None:
-    """See restoring.py. Raises: StartupError, ServiceTimeout."""
-    unknown = await restore(keys, objects, 2 * config.cluster_lease_ms / 1000 + _RESTORE_TIMEOUT_S)
-    if unknown:
-        _log.error(
-            "etcd was older than the objects, as after restoring an old snapshot: all lanes continue with what the"
-            " objects hold; topics, users, rules and settings made since the snapshot are lost",
-            extra={"lanes": len(unknown.lanes)},
-        )
 
 
 async def _keep(presence: Presence, lease_s: float, store: ClusterStore) -> None:

@@ -41,10 +41,11 @@ async def check(keys: Keys, objects: Objects) -> bool:
         return False
     if ours == theirs:
         return True
-    if ours is None:
+    if ours is None or not await keys.under(LANES):  # `logmq user add` leaves an id in an empty etcd
         raise ForeignObjects(
-            f"the objects belong to cluster {theirs}, of which etcd knows nothing: choose another path,"
-            " or restore etcd from its snapshot"
+            f"the objects belong to cluster {theirs}, of which etcd knows nothing: check --cluster and --objects, and"
+            " give a new cluster a path of its own; if etcd was lost or this is a backup, run: logmq cluster recover"
+            " --cluster ... --objects ..."
         )
     raise ForeignObjects(f"the objects belong to cluster {theirs}, not to {ours}: give each cluster a path of its own")
 
@@ -69,6 +70,28 @@ async def raise_format(keys: Keys, objects: Objects) -> bool:
     if mark["format"] < FORMAT:
         await objects.put(_MARK, json.dumps(mark | {"format": FORMAT}).encode())
     return True
+
+
+async def check_marked(objects: Objects) -> None:
+    """Check that the location has a cluster that this version can read. Raises: ForeignObjects, ServiceTimeout."""
+    if await _theirs(objects) is None:
+        raise ForeignObjects("there is no cluster in this object store: check the bucket and path in --objects")
+
+
+async def check_recoverable(keys: Keys, objects: Objects) -> None:
+    """Check that the location has a cluster, and etcd no other one. Raises: ForeignObjects, ServiceTimeout."""
+    await check_marked(objects)
+    ours = await _ours(keys)
+    if ours != await _theirs(objects) and await keys.under(LANES):
+        raise ForeignObjects(f"etcd has another cluster ({ours}) under this name: choose another name in --cluster")
+
+
+async def copy_mark(source: Objects, target: Objects) -> None:
+    """Give a backup the mark of its cluster. Raises: ForeignObjects: it has that of another. ServiceTimeout."""
+    theirs = await _theirs(target)
+    if theirs not in {None, await _theirs(source)}:
+        raise ForeignObjects(f"the target is a backup of another cluster ({theirs}): choose another path")
+    await target.put(_MARK, await source.get(_MARK, 0, _MARK_SIZE_MAX))
 
 
 async def _ours(keys: Keys) -> str | None:

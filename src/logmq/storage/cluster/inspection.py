@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 
 from logmq.checksum import crc32c
+from logmq.clock import SYSTEM_CLOCK
+from logmq.config import Config
 from logmq.errors import StartupError
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
-from logmq.storage.cluster import garbage, view
-from logmq.storage.cluster.acknowledged import check_keys
+from logmq.storage.cluster import backup, garbage, restoring
+from logmq.storage.cluster.acknowledged import check_keys, is_outdated
+from logmq.storage.cluster.catalog import heads_in, list_catalogs, location_of, metadata_in, read_catalog
 from logmq.storage.cluster.formats import LANE_COUNT, TOPICS, Extent, Head, MalformedObject, lane_of
-from logmq.storage.cluster.identity import ForeignObjects, check
+from logmq.storage.cluster.identity import ForeignObjects, check, check_marked
 from logmq.storage.cluster.lane import Lane
+from logmq.storage.cluster.meta import topics_in
 from logmq.storage.cluster.missing import ranges
 from logmq.storage.cluster.overview import overview, with_contents
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout
+from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout, StoredValue
 from logmq.storage.cluster.takeover import load
 from logmq.storage.objects.connecting import connect
 from logmq.storage.overview import LaneOverview, Overview
+
+_log = logger(__name__)
 
 _ATTEMPTS = 3
 _NAMED_MAX = 5
@@ -32,11 +38,19 @@ async def connected(cluster: str) -> AsyncIterator[EtcdKeys]:
     """The cluster's keys. Raises: StartupError: etcd does not answer, or the objects are not this cluster's."""
     keys = await EtcdKeys.connect(cluster)
     try:
-        yield keys
-    except (ForeignObjects, ServiceTimeout) as error:
-        raise StartupError(str(error)) from error
+        with _explained():
+            yield keys
     finally:
         await keys.close()
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    """Raises: StartupError, for whatever goes wrong with the services."""
+    try:
+        yield
+    except (ForeignObjects, ServiceTimeout) as error:
+        raise StartupError(str(error)) from error
 
 
 async def look(cluster: str) -> Overview:
@@ -100,24 +114,70 @@ async def _garbage(keys: Keys, objects: Objects) -> list[str] | None:
     return found
 
 
-async def damage(cluster: str, objects_url: str) -> tuple[list[str], int]:
+async def recover(cluster: str, objects_url: str, *, accepts_loss: bool) -> restoring.Recovered:
+    """Rebuild etcd from the object store. Raises: StartupError."""
+    await _check_marked(objects_url)
+    objects = await connect(objects_url)
+    async with connected(cluster) as keys:
+        config = Config(cluster=cluster, objects=objects_url)
+        return await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
+
+
+async def _check_marked(objects_url: str) -> None:
+    """Check that there is a cluster, without leaving anything at a mistyped address. Raises: StartupError."""
+    with _explained():
+        await check_marked(await connect(objects_url, to_read=True))
+
+
+async def back_up(cluster: str, objects_url: str, target_url: str) -> backup.BackedUp:
+    """Copy the cluster to another object store. Raises: StartupError."""
+    source = await connect(objects_url, to_read=True)
+    async with connected(cluster) as keys:
+        return await backup.back_up(keys, source, await connect(target_url), (objects_url, target_url), SYSTEM_CLOCK)
+
+
+async def damage(cluster: str | None, objects_url: str) -> tuple[list[str], int]:
     """The missing or damaged records of all lanes, and how many bytes were checked.
 
-    While brokers are running, records that they have just trimmed may be reported as missing. Raises: StartupError.
+    For a backup, without `cluster`, or if etcd is outdated, it checks what a recovery would find. While brokers are
+    running, records that they have just trimmed may be reported as missing. Raises: StartupError.
     """
     objects = await connect(objects_url, to_read=True)
-    async with connected(cluster) as keys:
-        await check(keys, objects)
-        await check_keys(keys, objects)
-        return await _damage(objects, (await view.look(keys)).decoded_heads(), await _partitions(keys))
+    stored: dict[str, StoredValue] = {}
+    with _explained():
+        if cluster is not None and not (await list_catalogs(objects)).backups:
+            async with connected(cluster) as keys:
+                await check(keys, objects)
+                is_current = not await is_outdated(keys, objects)
+                stored = await keys.under("")
+            if is_current:
+                findings, checked = await _damage(objects, heads_in(stored), _partitions(metadata_in(stored)))
+                return await _catalog_damage(objects) + findings, checked
+            _log.warning("etcd was restored or is older than the objects; checking what a recovery would find")
+        await check_marked(objects)
+        found = await restoring.survey(objects, stored, location_of(objects_url))
+        findings, checked = await _damage(objects, found.heads, _partitions(found.values))
+        return found.gaps + findings, checked
 
 
-async def _partitions(keys: Keys) -> dict[int, str]:
+async def _catalog_damage(objects: Objects) -> list[str]:
+    name = (await list_catalogs(objects)).catalog
+    try:
+        if name is not None:
+            await read_catalog(objects, name)
+    except MalformedObject:
+        return [f"{name}, the copy of topics and users, is damaged: restart a broker, which writes a new one"]
+    except ObjectMissing:
+        pass  # replaced in the meantime
+    return []
+
+
+def _partitions(values: Mapping[str, str]) -> dict[int, str]:
     """The name of each log's partition."""
     return {
-        log_id: str(TopicPartition(key.removeprefix(TOPICS), index))
-        for key, stored in (await keys.under(TOPICS)).items()
-        for index, log_id in enumerate(json.loads(stored.value)["log_ids"])
+        log_id: str(TopicPartition(topic.name, index))
+        for topic in topics_in(values, with_dropping=True)
+        for index, log_id in enumerate(topic.log_ids)
     }
 
 

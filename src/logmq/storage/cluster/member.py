@@ -16,7 +16,9 @@ from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
+from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.drops import finish_drops
+from logmq.storage.cluster.fencing import FencedObjects
 from logmq.storage.cluster.formats import (
     BROKERS,
     CHANGES,
@@ -29,21 +31,31 @@ from logmq.storage.cluster.formats import (
     SUSPECTS,
 )
 from logmq.storage.cluster.leadership import Leadership
+from logmq.storage.cluster.loss import decode_epochs, lost_from
 from logmq.storage.cluster.membership import ClusterMembership
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.moves import Mover, Moves
 from logmq.storage.cluster.outage import StoreWatch
 from logmq.storage.cluster.services.hedging import HedgedObjects
-from logmq.storage.cluster.services.services import Objects, ServiceTimeout, StoredValue, follow, until_answered
+from logmq.storage.cluster.services.services import (
+    Objects,
+    ServiceTimeout,
+    StoredValue,
+    answered_within,
+    follow,
+    until_answered,
+)
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.suspicion import Suspicions
 from logmq.storage.cluster.takeover import MalformedObject, ObjectMissing, take
 from logmq.storage.cluster.view import ClusterView, look
 from logmq.storage.engine import Node
+from logmq.storage.epochs import ENTRY_KIND
 
 _log = logger(__name__)
 
 LOOK_INTERVAL_S = 0.5
+_CATALOG_TIME_MAX_S = 30.0
 _OPEN_POLL_S = 0.1
 _LEAVE_POLL_S = 0.05
 _REFRESH_PAUSE_FACTOR = 4
@@ -70,9 +82,11 @@ class ClusterMember:
         `on_lost` is called on the loop if it is declared dead: it should stop and start anew.
         """
         keys, incarnation = leadership.keys, leadership.incarnation
-        self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock)
         hedged = HedgedObjects(objects, self._count_repeated_put)
-        self.store = ClusterStore(leadership, hedged, (), config, clock, on_lost)
+        self._catalog = CatalogWriter(leadership, hedged, config.objects, clock, self._stop_writing)
+        self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock, self._catalog)
+        fenced = FencedObjects(hedged, self._catalog.fence, self._catalog.wait_until_saved)
+        self.store = ClusterStore(leadership, fenced, (), config, clock, on_lost)
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
         self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence)
         self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)
@@ -89,6 +103,9 @@ class ClusterMember:
         self._others = False
         meta.on_change(self._changed)
         meta.on_drop(self._kicked.set)
+
+    def _stop_writing(self) -> None:
+        self.store.lose_presence()
 
     def _count_repeated_put(self) -> None:
         self.store.cluster_metrics.put_retries += 1
@@ -111,10 +128,19 @@ class ClusterMember:
         await self.store.format_gate.advance()
         await self.meta.refresh()
         self._changed()
+        await answered_within(_CATALOG_TIME_MAX_S, self._catalog.rewrite)
+        await self._enter_epoch()
         await until_answered(self._look)
         while self._tasks:
             await asyncio.wait(self._tasks, timeout=_OPEN_POLL_S)  # brokers that start together free more lanes
             await until_answered(self._look)
+
+    async def _enter_epoch(self) -> None:
+        """Read the epoch, which only changes while no broker runs."""
+        epochs = self.store.epochs = decode_epochs(await self.meta.entries(ENTRY_KIND))
+        if epochs.follows_loss:
+            self.store.partitions.leader_epoch = epochs.current
+            self.store.partitions.lost_from = lost_from(epochs, await self.meta.topics())
 
     async def run(self) -> None:
         """Follow the cluster's state for as long as the broker runs."""
@@ -122,6 +148,7 @@ class ClusterMember:
             for prefix in (BROKERS, DRAINS, MOVED):
                 tasks.create_task(follow(self._leadership.keys, prefix, self._kick))
             tasks.create_task(follow(self._leadership.keys, COUNTERS, self._refresh_topics))
+            tasks.create_task(self._catalog.run())
             await self._poll()
 
     async def _kick(self) -> None:

@@ -11,6 +11,8 @@ changes/<broker>       a random token of that broker's last change
 Every broker may change them, and finds the changes of others by polling the version. Each change also writes the
 counters and its token. If a change is sent again because no answer came, only one of the attempts can succeed, however
 late the other arrives, as both compare the counters; and the token shows whether one has, despite later changes.
+
+A change of topics or entries returns only when it is in the object store too (catalog_writer.py).
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, Un
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX
 from logmq.log_relay import logger
 from logmq.model import Format, SettingValue, TopicMetadata
+from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
@@ -55,6 +58,8 @@ _TIME_MAX_S = 30.0
 """The time limit for a read or change, including the wait for its turn; clients get an error before they give up."""
 _START_TIME_MAX_S = 6.0
 """The same at the start of a broker, which somebody may be watching."""
+_SAVE_TIME_MAX_S = 10.0
+"""The time limit for saving a change in the object store. Other changes of topics wait behind it."""
 
 Fields = dict[str, Any]
 Change = Callable[[Fields, Fields | None], Fields | None]
@@ -66,8 +71,20 @@ T = TypeVar("T")
 class ClusterMeta:
     """The cluster's topics in the state of the last poll; users, rules and the like as entries."""
 
-    def __init__(self, keys: Keys, incarnation: str, alive: Mapping[str, int], config: Config, clock: Clock) -> None:
-        """`alive` is the condition of transactions: that this broker's key exists, or nothing for tools."""
+    def __init__(
+        self,
+        keys: Keys,
+        incarnation: str,
+        alive: Mapping[str, int],
+        config: Config,
+        clock: Clock,
+        catalog: CatalogWriter | None = None,
+    ) -> None:
+        """`alive` is the condition of transactions: that this broker's key exists, or nothing for tools.
+
+        Tools have no `catalog` either. The brokers save their changes.
+        """
+        self._catalog = catalog
         self._keys = keys
         self._token_key = CHANGES + incarnation
         self._alive = dict(alive)
@@ -97,15 +114,22 @@ class ClusterMeta:
     async def _look(self) -> bool:
         async with self._lock:
             # The counters first: the topics are of this version or newer, and if newer they are read again next time.
-            stored = await self._keys.get(COUNTERS)
-            version = 0 if stored is None else json.loads(stored.value).get(_VERSION, 0)
+            version = _version_in(await self._read_counters())
             if version == self._version:
                 return False
             topics = await self._keys.under(TOPICS)
+            await self._read_counters()  # so that the catalog learns of a newer version before it is used
             self._known = {key.removeprefix(TOPICS): json.loads(one.value) for key, one in sorted(topics.items())}
             self._version = version
             self._on_change()
             return True
+
+    async def _read_counters(self) -> StoredValue | None:
+        """Needs the lock. Raises: ServiceTimeout, also if etcd has gone back to an older version."""
+        stored = await self._keys.get(COUNTERS)
+        if self._catalog is not None:
+            self._catalog.see(_version_in(stored))
+        return stored
 
     def specs(self) -> list[LogSpec]:
         """The logs of all topics at the last poll."""
@@ -148,11 +172,7 @@ class ClusterMeta:
         await self._change_topic(topic.name, strike)
 
     def _topic(self, name: str, fields: Fields) -> TopicMetadata:
-        overrides = fields["overrides"]
-        settings = topic_settings(self._config, overrides)
-        format = Format.PLAIN if fields["format"] == _CONVERTING else Format(fields["format"])
-        topic = TopicMetadata(name, format, tuple(fields["log_ids"]), overrides, settings, fields["created_ms"])
-        return topic.with_format_facts(fields.get(_FACTS, {}))
+        return _decode_topic(name, fields, self._config)
 
     async def create_topic(
         self, name: str, format: Format | None, partition_count: int, overrides: Mapping[str, SettingValue]
@@ -272,13 +292,16 @@ class ClusterMeta:
                 known = {**known, "format": Format.PLAIN.value, "log_ids": log_ids, _FACTS: {}}
             return {**known, "dropping": True, "lanes": sorted({lane_of(log_id) for log_id in known["log_ids"]})}
 
-        return self._topic(name, await self._change_topic(name, drop))
+        # `finish_drop` saves it. The caller drops the logs by name, and after a pause that could be a new topic's.
+        _, fields = await self._change(TOPICS + name, drop)
+        return self._topic(name, fields or {})
 
     async def finish_drop(self, name: str) -> None:
         """Wait until the leaders of all lanes with logs of the topic have dropped them, see drops.py.
 
         Raises: Unavailable: it takes too long. The topic is gone for clients; its logs follow when they have leaders.
         """
+        await self._save()
         deadline = asyncio.get_running_loop().time() + _TIME_MAX_S
         while asyncio.get_running_loop().time() < deadline:
             self._on_drop()
@@ -338,6 +361,7 @@ class ClusterMeta:
         """See `Meta.change_entries`. Raises: Unavailable."""
         keys = {f"{ENTRIES}{kind}/{key}": value for key, value in changes.items()}
         await self._change(None, lambda _counters, _topic: None, keys)
+        await self._save()
 
     async def forget(self) -> None:
         """Delete the token of the last change. Only for tools, which make no further changes."""
@@ -348,7 +372,25 @@ class ClusterMeta:
         """See `Meta.close`. The owner of the keys closes them."""
 
     async def _change_topic(self, name: str, change: Change) -> Fields:
-        return (await self._change(TOPICS + name, change))[1] or {}
+        _, fields = await self._change(TOPICS + name, change)
+        await self._save()
+        return fields or {}
+
+    async def _save(self) -> None:
+        """Wait until this broker's changes are in the object store. Raises: Unavailable."""
+        if self._catalog is None:
+            return
+        version = self._catalog.seen_version
+        try:
+            async with asyncio.timeout(_SAVE_TIME_MAX_S):
+                await until_answered(self._catalog.save)
+        except TimeoutError:
+            raise Unavailable(
+                "the change is in effect, but could not be saved in the object store yet; the brokers keep trying"
+            ) from None
+        if self._version is not None and self._version > version:
+            # The caller is about to adopt its result, which a later change has already replaced.
+            asyncio.get_running_loop().call_soon(self._on_change)
 
     async def _change(
         self,
@@ -365,10 +407,11 @@ class ClusterMeta:
                 while True:
                     # The topic first: if the counters have not changed when this commits, nor has the topic.
                     topic = None if key is None else await until_answered(lambda: self._keys.get(key))
-                    stored = await until_answered(lambda: self._keys.get(COUNTERS))
+                    stored = await until_answered(self._read_counters)
                     counters: Fields = {"cluster_id": _new_id()} if stored is None else json.loads(stored.value)
                     if made:
                         if (done := made.get(await until_answered(self._last_token))) is not None:
+                            await until_answered(self._read_counters)  # it may have arrived since the last read
                             return done
                         # The token of a broker without a key is deleted, and then the outcome cannot be known.
                         if not await until_answered(self._is_alive):
@@ -411,14 +454,16 @@ class ClusterMeta:
         """Try to commit a change; returns whether it succeeded. Raises: ServiceTimeout."""
         expected = {name: 0 if stored is None else stored.revision for name, stored in before.items()}
         counters, fields = made
-        puts = {name: value.encode() for name, value in entries.items() if value is not None}
-        puts |= {COUNTERS: json.dumps(counters).encode(), self._token_key: token.encode()}
-        if key is not None and fields is not None:
-            puts[key] = json.dumps(fields).encode()
-        deletes = [name for name, value in entries.items() if value is None]
-        if key is not None and fields is None:
-            deletes.append(key)
-        return await self._keys.commit(expected | self._alive, puts, deletes) is not None
+        changes = {**entries, COUNTERS: json.dumps(counters)}
+        if key is not None:
+            changes[key] = None if fields is None else json.dumps(fields)
+        puts = {name: value.encode() for name, value in changes.items() if value is not None}
+        deletes = [name for name, value in changes.items() if value is None]
+        if await self._keys.commit(expected | self._alive, puts | {self._token_key: token.encode()}, deletes) is None:
+            return False
+        if self._catalog is not None and (key is not None or entries):
+            self._catalog.apply(counters[_VERSION], changes)
+        return True
 
     @staticmethod
     async def _persist(ask: Callable[[], Awaitable[T]]) -> T:
@@ -428,6 +473,29 @@ class ClusterMeta:
                 return await until_answered(ask)
         except TimeoutError:
             raise Unavailable("timed out reading the metadata from etcd") from None
+
+
+def topics_in(values: Mapping[str, str], *, with_dropping: bool = False) -> list[TopicMetadata]:
+    """The topics among a cluster's keys. Settings that they do not override have LogMQ's defaults."""
+    config = Config()
+    found = {key.removeprefix(TOPICS): json.loads(text) for key, text in values.items() if key.startswith(TOPICS)}
+    return [
+        _decode_topic(name, fields, config)
+        for name, fields in found.items()
+        if with_dropping or not fields.get("dropping")
+    ]
+
+
+def _decode_topic(name: str, fields: Fields, config: Config) -> TopicMetadata:
+    overrides = fields["overrides"]
+    settings = topic_settings(config, overrides)
+    format = Format.PLAIN if fields["format"] == _CONVERTING else Format(fields["format"])
+    topic = TopicMetadata(name, format, tuple(fields["log_ids"]), overrides, settings, fields["created_ms"])
+    return topic.with_format_facts(fields.get(_FACTS, {}))
+
+
+def _version_in(counters: StoredValue | None) -> int:
+    return 0 if counters is None else int(json.loads(counters.value).get(_VERSION, 0))
 
 
 def _nothing() -> None:

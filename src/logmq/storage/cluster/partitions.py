@@ -24,6 +24,10 @@ class Partitions:
         self.cache = ExtentCache()
         self.has_records: Callable[[int], bool] = lambda _: True
         """Whether the log of this id has ever had records, including those that are being committed."""
+        self.leader_epoch = 0
+        """What new batches are marked with. It is 0 until the cluster loses data (loss.py)."""
+        self.lost_from: Mapping[int, int] = {}
+        """See `Producers.lost_from`; by log id."""
         self._specs: dict[TopicPartition, LogSpec] = {}
         self._copies: dict[TopicPartition, CopySpec] = {}
         """The logs that are to replace those of these partitions, see switching.py."""

@@ -420,9 +420,13 @@ class Pipeline:
         if self.failure is None:
             self.failure = NotLeader("this partition: another broker has taken over")
         batches, self._under_way = self._under_way, []
-        for number, batch in enumerate(batches):
-            outcome = error.stored if isinstance(error, Fenced) else None
-            self._give_up(batch, outcome if number < self._sent else False)  # no transaction was sent for later ones
+        outcome = error.stored if isinstance(error, Fenced) else None
+        for batch in batches[: self._sent]:
+            self._give_up(batch, outcome)
+        # No transaction was sent for the later ones. But a silent etcd may be lost, and a recovery would adopt them.
+        is_etcd_silent = self._sent > 0 and outcome is None
+        for batch in batches[self._sent :]:
+            self._give_up(batch, None if is_etcd_silent else False)
         for call in self._calls:
             self._answer(call, [self.failure] * len(call.appends))
         for change in self._changes:

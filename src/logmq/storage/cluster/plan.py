@@ -113,6 +113,7 @@ class CommitPlan:
             self._latest_ms[log_id] = log.last_append_ms
             if len(log.producers):
                 self._producers[log_id] = log.producers.copy()
+                self._producers[log_id].lost_from = self._partitions.lost_from.get(log_id, -1)
 
     def is_open(self, lane: int) -> bool:
         """Whether appends are accepted for the lane."""
@@ -240,7 +241,7 @@ class CommitPlan:
             self._section(sections, log_id).marks.append(ProducerMark.of(log_id, append.producer, appended))
         self._section(sections, log_id)
         piece = written.setdefault(log_id, _Written(first, first, spec.segment_size_max_bytes))
-        piece.data.append(CODECS[spec.format].place(append.data, append.starts, first))
+        piece.data.append(CODECS[spec.format].place(append.data, append.starts, first, self._partitions.leader_epoch))
         piece.cuts.append(first)
         own_ms = append.timestamp_ms
         if own_ms is None or own_ms < 0:

@@ -1,179 +1,316 @@
-"""Bringing keys from an old snapshot up to date with the object store, which holds everything that was acknowledged.
+"""Rebuilds an empty or outdated etcd from the object store, which holds everything that was acknowledged.
 
-For each lane the newest checkpoint is looked for, and the commits after it. Among several commits of the same number
-the one of the latest term counts: its broker led the lane after the others, and would have begun with a later number if
-one of them had been committed. All heads and counters change in one transaction, or none.
+1. Wait until etcd names no brokers, and check that no others use the store (fencing.py).
+2. Check that the store has all that is needed. Up to here, nothing has changed.
+3. Claim the store, and read it again: the metadata from the catalog, and the heads from the objects (chains.py).
+4. If data was lost, open a new epoch (loss.py).
+5. Write the result to the store, and then to etcd.
 
-Topics, users, rules and settings are only in the keys, so those that were made since the snapshot are not restored. The
-records of such topics stay in their lanes.
+etcd counts as outdated until the very last transaction, so no broker starts on half of the metadata, and a recovery
+that was interrupted is simply repeated.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from uuid import uuid4
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import chain
 
+import msgspec
+from msgspec.structs import replace
+
+from logmq.clock import Clock
+from logmq.config import Config
 from logmq.errors import StartupError
+from logmq.limits import MIB, PRODUCER_ID_BLOCK_SIZE
 from logmq.log_relay import logger
-from logmq.storage.cluster.acknowledged import Note, unknown_to_keys
+from logmq.storage.cluster import fencing, identity
+from logmq.storage.cluster.acknowledged import Note, is_outdated, read_notes, replace_notes
+from logmq.storage.cluster.catalog import (
+    LATEST,
+    SAVED,
+    Catalog,
+    Latest,
+    decode_latest,
+    encode_catalog,
+    generation_of,
+    heads_in,
+    list_catalogs,
+    location_of,
+    metadata_in,
+    numbered,
+    read_catalog,
+    version_of,
+)
+from logmq.storage.cluster.chains import find_heads
 from logmq.storage.cluster.formats import (
     BROKERS,
-    CHECKPOINTS,
     COUNTERS,
     LANE_COUNT,
-    LANES,
-    WAL,
     Head,
     MalformedObject,
-    Section,
-    decode_head,
     encode_head,
     head_key,
 )
-from logmq.storage.cluster.lane import Lane
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, StoredValue
-from logmq.storage.cluster.takeover import CheckpointReader, sections_of
+from logmq.storage.cluster.locks import locked
+from logmq.storage.cluster.loss import with_new_epoch
+from logmq.storage.cluster.meta import topics_in
+from logmq.storage.cluster.services.services import (
+    TRANSACTION_SIZE_MAX,
+    Keys,
+    ObjectMissing,
+    Objects,
+    ServiceTimeout,
+    StoredValue,
+)
+from logmq.storage.cluster.takeover import load
 
 _log = logger(__name__)
 
+_RECOVERING = "recovering/"
 _POLL_S = 0.5
-_READS_AT_ONCE = 32
+_LEASE_MARGIN_S = 10.0
+"""How long to wait for the brokers that a snapshot of etcd names, beyond their leases."""
 _SKIPPED_NUMBERS = {"log_id": LANE_COUNT * 1_000, "producer_id": 1_000_000, "node_id": 1_000}
-"""Numbers that are passed over, as some may have been given out after the last note."""
+_SKIPPED_TERMS = 1_000
+"""These numbers are passed over, as some may have been given out without leaving a trace."""
+_TRANSACTION_BYTES_MAX = MIB
+"""By default, etcd refuses requests above 1.5 MiB."""
+_GAPS_NAMED_MAX = 5
 
 
-@dataclass(slots=True)
-class _Found:
-    """What the object store has of a lane."""
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The state that a recovery would give to etcd."""
 
-    checkpoints: list[tuple[Lane, str, int, int]] = field(default_factory=list)
-    """The lane in each checkpoint, with the name of that, the lane's term, and the number of missing objects."""
-    commits: dict[int, list[tuple[Section, str]]] = field(default_factory=dict)
-    """By number, with the names of their objects."""
+    values: dict[str, str]
+    heads: dict[int, Head]
+    gaps: list[str]
+    """What was acknowledged and is missing, in words."""
+    copy: str | None = None
+    """Why the objects may lack newer data without showing a gap; None if they are the cluster's own."""
 
 
-async def restore(keys: Keys, objects: Objects, timeout_s: float) -> Note:
-    """Bring the keys up to date if they are older than the objects; returns what they did not know.
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """The outcome of a recovery."""
 
-    The brokers that the snapshot names are waited for until their leases end, at most `timeout_s`.
+    topic_count: int
+    loss: str | None
+    """Why a new epoch was opened; None if nothing was lost."""
 
-    Raises: StartupError: it cannot be decided, and nothing was changed. OutcomeUnknown.
-    """
-    clock = asyncio.get_running_loop()
-    deadline = clock.time() + timeout_s
-    waited = False
-    while unknown := await unknown_to_keys(keys, objects):
-        if running := await keys.under(BROKERS):
-            if clock.time() > deadline:
-                raise StartupError(
-                    f"etcd is older than the objects, as after restoring an old snapshot, and {len(running)} brokers"
-                    " still run: stop all of them, then start again"
+
+async def bring_up_to_date(keys: Keys, objects: Objects, config: Config, clock: Clock) -> None:
+    """Recover if etcd has this cluster, but is outdated. Each broker calls this at its start. Raises: as `recover`."""
+    await identity.check(keys, objects)
+    if not await is_outdated(keys, objects):
+        return
+    async with locked(keys, _RECOVERING, "recovery") as lock:
+        if await is_outdated(keys, objects):  # else another broker was quicker
+            _log.warning("etcd was restored or is older than the objects; bringing it up to date, which takes a while")
+            recovered = await _recover(keys, objects, config, clock, lock, accepts_loss=False)
+            if recovered.loss is None:
+                _log.warning("etcd is up to date again", extra={"topics": recovered.topic_count})
+            else:
+                _log.error(
+                    "the newest data may have been lost, so a new epoch begins", extra={"reason": recovered.loss}
                 )
-            if not waited:
-                _log.warning("etcd is older than the objects: waiting for the leases of its brokers to end")
-                waited = True
-        elif await _replace(keys, objects, unknown):
-            return unknown
-        await asyncio.sleep(_POLL_S)
-    return Note()
 
 
-async def _replace(keys: Keys, objects: Objects, unknown: Note) -> bool:
-    """Returns False if the keys have changed in the meantime."""
-    stored, counters = await keys.under(LANES), await keys.get(COUNTERS)
-    assert counters is not None, "the location would not be this cluster's"
-    heads = {int(key.removeprefix(LANES)): decode_head(one.value) for key, one in stored.items()}
-    found = await _look(objects)
-    owner = f"restored-{uuid4().hex}"  # no broker has this name, so any may take the lanes
-    new = {
-        lane: _newest(
-            lane, found.get(lane, _Found()), heads.get(lane) or Head(0, ""), owner, unknown.lanes.get(lane, 0)
-        )
-        for lane in sorted(heads.keys() | found.keys())
-    }
-    puts = {head_key(lane): encode_head(head) for lane, head in new.items()}
-    puts[COUNTERS] = _counted(counters, unknown, found.values())
-    expected = {head_key(lane): 0 for lane in new} | {key: one.revision for key, one in stored.items()}
-    return await keys.commit(expected | {COUNTERS: counters.revision}, puts) is not None
+async def recover(
+    keys: Keys, objects: Objects, config: Config, clock: Clock, *, accepts_loss: bool = False
+) -> Recovered:
+    """Rebuild etcd, whatever it has of this cluster. With `accepts_loss`, gaps are given up, and a new epoch begins.
+
+    Raises: StartupError, ForeignObjects, ServiceTimeout. It can then be called again.
+    """
+    await identity.check_recoverable(keys, objects)
+    async with locked(keys, _RECOVERING, "recovery") as lock:
+        return await _recover(keys, objects, config, clock, lock, accepts_loss=accepts_loss)
 
 
-async def _look(objects: Objects) -> dict[int, _Found]:
-    found: dict[int, _Found] = {}
-    there = {name for kind in ("segments/", "packs/", WAL) for name in await objects.names(kind)}
-    checkpoints = CheckpointReader(objects)
-    for name in await objects.names(CHECKPOINTS):
-        try:
-            for entry in (await checkpoints.header(name)).lanes:
-                lane = await checkpoints.lane(entry.lane, name)
-                missing = len(set(entry.objects) - there)
-                found.setdefault(entry.lane, _Found()).checkpoints.append((lane, name, entry.term, missing))
-        except (MalformedObject, ObjectMissing):
-            continue
-    names = sorted(name for name in there if name.startswith(WAL))
-    for start in range(0, len(names), _READS_AT_ONCE):
-        some = names[start : start + _READS_AT_ONCE]
-        for name, sections in zip(some, await asyncio.gather(*(_sections(objects, one) for one in some)), strict=True):
-            for section in sections:
-                commits = found.setdefault(section.lane, _Found()).commits
-                commits.setdefault(section.commit_number, []).append((section, name))
-    return found
+async def _recover(
+    keys: Keys, objects: Objects, config: Config, clock: Clock, lock: Mapping[str, int], *, accepts_loss: bool
+) -> Recovered:
+    location = location_of(config.objects)
 
-
-async def _sections(objects: Objects, name: str) -> Sequence[Section]:
-    try:
-        return (await sections_of(objects, name))[0]
-    except (MalformedObject, ObjectMissing):
-        return ()
-
-
-def _newest(lane: int, found: _Found, known: Head, owner: str, acknowledged: int) -> Head:
-    """The lane's head according to the objects. Raises: StartupError: they lack acknowledged commits."""
-    best: tuple[tuple[int, int, int, str], Head] | None = None
-    for start, name, term, missing in [*found.checkpoints, (Lane(lane), None, 0, 0)]:
-        number, last, latest = _follow(lane, found, start.commit_number, term)
-        if last is None and number == known.commit_number:
-            last = known.object
-        head = Head(max(known.term, latest) + 1, owner, number, last, name)
-        rank = number, -missing, term, name or ""
-        if best is None or rank > best[0]:
-            best = rank, head
-    assert best is not None
-    needed = max(acknowledged, known.commit_number)
-    if best[1].commit_number < needed:
-        raise StartupError(
-            f"etcd is older than the objects, as after restoring an old snapshot, and the objects of lane {lane} lack"
-            f" its commits {best[1].commit_number + 1} to {needed}: restore them from the bucket's versions, or a newer"
-            " snapshot of etcd (to go on without these records, delete the objects below acknowledged/)"
-        )
-    return best[1]
-
-
-def _follow(lane: int, found: _Found, number: int, term: int) -> tuple[int, str | None, int]:
-    """The lane's last commit after this one of this term, the object that holds it, and its term."""
-    last = None
-    while rivals := [one for one in found.commits.get(number + 1, ()) if one[0].term >= term or not one[0].term]:
-        latest = max(section.term for section, _ in rivals)
-        names = [name for section, name in rivals if section.term == latest]
-        term = max(term, latest)
-        if len(names) > 1:
+    async def examine(stored: Mapping[str, StoredValue]) -> tuple[Survey, dict[int, int]]:
+        found = await survey(objects, stored, location)
+        if found.gaps and not accepts_loss:
             raise StartupError(
-                f"etcd is older than the objects, as after restoring an old snapshot, and {' and '.join(names)} both"
-                f" hold commit {number + 1} of lane {lane}: restore a newer snapshot, or remove the wrong one"
+                f"acknowledged data is missing in the object store: {_in_words(found.gaps)}. Restore it from the"
+                " bucket's versions or a backup, or give it up with: logmq cluster recover --accept-loss"
             )
-        last, number = names[0], number + 1
-    return number, last, term
+        return found, await _log_ends(objects, found.heads)
+
+    await _wait_for_leases(keys, 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S)
+    await fencing.check_unused(objects)
+    await examine(await keys.under(""))
+    claim = await fencing.take_over(keys, objects)
+    stored = await keys.under("")
+    found, log_ends = await examine(stored)
+    _report_logs_without_topic(found.values, log_ends)
+
+    used = Note(counters={"log_id": max(log_ends, default=0) + 1})
+    used.counters["producer_id"] = clock.now_ms() * PRODUCER_ID_BLOCK_SIZE  # see broker/producer_ids.py
+    for note in await read_notes(objects):
+        used.add(note)
+    values = found.values | {COUNTERS: _counters_beyond(found.values[COUNTERS], used.counters)}
+    loss = _in_words(found.gaps) or found.copy
+    if accepts_loss and not loss:
+        loss = "--accept-loss was given"
+    if loss:
+        values = with_new_epoch(values, log_ends, clock.now_ms())
+
+    owner = f"recovery-{generation_of(claim)}"  # no broker has this name, so any may take the lanes
+    term = max((head.term for head in found.heads.values()), default=0) + _SKIPPED_TERMS
+    heads = {lane: replace(found.heads.get(lane, Head(0, "")), term=term, owner=owner) for lane in range(LANE_COUNT)}
+
+    # The catalog comes first: the new epoch must be stored before the evidence of the loss is removed.
+    latest = Latest(numbered(claim, 1), version_of(values))
+    await objects.put(latest.name, await encode_catalog(Catalog(values, location, clock.now_ms())))
+    listing = await list_catalogs(objects)
+    if listing.newest is None or not latest.knows(listing.newest):
+        raise StartupError("another recovery has taken over the objects; this etcd is unchanged")
+    await replace_notes(objects, owner, heads)
+    for name in listing.backups:  # in order, so that an interruption leaves the newest
+        await objects.delete([name])
+    await _write_keys(keys, lock, stored, values, heads, latest)
+    return Recovered(sum(not topic.internal for topic in topics_in(values)), loss)
 
 
-def _counted(stored: StoredValue, unknown: Note, found: Iterable[_Found]) -> bytes:
+async def _wait_for_leases(keys: Keys, timeout_s: float) -> None:
+    """A snapshot of etcd has the keys of the brokers that ran then, until their leases end. Raises: StartupError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    while running := await keys.under(BROKERS):
+        if loop.time() > deadline:
+            raise StartupError(f"etcd cannot be recovered while {len(running)} brokers use it: stop all of them first")
+        await asyncio.sleep(_POLL_S)
+
+
+# -- reading -----------------------------------------------------------------------------------------------------------
+
+
+async def survey(objects: Objects, stored: Mapping[str, StoredValue], location: str) -> Survey:
+    """Read the store at `location`, and change nothing. `stored` is what etcd has.
+
+    Raises: StartupError, ServiceTimeout.
+    """
+    listing = await list_catalogs(objects)
+    name = listing.catalog
+    known = heads_in(stored)
+    if listing.backups and known:
+        raise StartupError("a backup can only be restored into an empty etcd: choose another name in --cluster")
+    if listing.backups and name is None:
+        raise StartupError("this backup was never completed")
+
+    latest = decode_latest(stored.get(LATEST))
+    is_current = latest is not None and name is not None and latest.knows(name)
+    if latest is not None and name is not None and generation_of(latest.name) != generation_of(name):
+        known = {}  # they may describe another copy of the objects
+
+    catalog = None
+    problem = "the catalog of topics and users is missing"
+    if name is not None:
+        try:
+            catalog = await read_catalog(objects, name)
+        except (MalformedObject, ObjectMissing):
+            problem = f"{name}, the catalog of topics and users, cannot be read"
+    if catalog is not None and catalog.heads is not None:
+        return Survey(catalog.values, catalog.heads, [], f"the objects are a backup of {catalog.location}")
+    if catalog is None and not heads_in(stored):
+        raise StartupError(
+            f"{problem}: restore it from the bucket's versions, or restore etcd from a snapshot. Earlier versions of"
+            " LogMQ wrote no catalog"
+        )
+
+    heads, gaps = await find_heads(objects, await read_notes(objects), known)
+    if catalog is None:
+        if name is None and SAVED not in stored:
+            _log.error("this cluster has no catalog yet: changes of topics and users since etcd's snapshot are lost")
+        elif not is_current:
+            gaps.insert(0, problem)
+        return Survey(metadata_in(stored), heads, gaps)
+    values = metadata_in(stored) if is_current else catalog.values
+    copy = None if catalog.location == location else f"the objects are a copy of {catalog.location}"
+    return Survey(values, heads, gaps, copy)
+
+
+async def _log_ends(objects: Objects, heads: Mapping[int, Head]) -> dict[int, int]:
+    """The end offset of each log. Raises: StartupError: a broker could not read these lanes."""
+    try:
+        lanes = await load(objects, heads)
+    except (ObjectMissing, MalformedObject) as error:
+        raise StartupError(f"an object is missing or damaged ({error}): see logmq cluster verify") from error
+    return {log_id: log.next_offset for lane in lanes.values() for log_id, log in lane.logs.items()}
+
+
+def _report_logs_without_topic(values: Mapping[str, str], log_ends: Mapping[int, int]) -> None:
+    topics = topics_in(values, with_dropping=True)
+    named = {log_id for topic in topics for log_id in chain(topic.log_ids, topic.new_log_ids)}
+    if strays := [log_id for log_id, end in log_ends.items() if end and log_id not in named]:
+        _log.error(f"{len(strays)} logs belong to no known topic; their records are kept, but cannot be read")
+
+
+def _in_words(gaps: list[str]) -> str:
+    words = "; ".join(gaps[:_GAPS_NAMED_MAX])
+    if len(gaps) > _GAPS_NAMED_MAX:
+        words += f"; and {len(gaps) - _GAPS_NAMED_MAX} more lanes"
+    return words
+
+
+def _counters_beyond(text: str, used: Mapping[str, int]) -> str:
     """The counters, beyond every number that may have been given out."""
-    fields = json.loads(stored.value)
-    used: Mapping[str, int] = {
-        "log_id": max((log_id for one in found for lane, *_ in one.checkpoints for log_id in lane.logs), default=0) + 1
-    }
-    for name, left_out in _SKIPPED_NUMBERS.items():
-        fields[name] = max(fields.get(name, 1), unknown.counters.get(name, 1), used.get(name, 1)) + left_out
-    fields["version"] = fields.get("version", 0) + 1
-    return json.dumps(fields).encode()
+    counters = json.loads(text)
+    for name, skipped in _SKIPPED_NUMBERS.items():
+        counters[name] = max(counters.get(name, 1), used.get(name, 1)) + skipped
+    counters["version"] = counters.get("version", 0) + 1
+    return json.dumps(counters)
+
+
+# -- writing -----------------------------------------------------------------------------------------------------------
+
+
+async def _write_keys(
+    keys: Keys,
+    lock: Mapping[str, int],
+    stored: Mapping[str, StoredValue],
+    values: Mapping[str, str],
+    heads: Mapping[int, Head],
+    latest: Latest,
+) -> None:
+    """Replace what etcd had, which is `stored`. Raises: ServiceTimeout."""
+    last = {head_key(lane): encode_head(head) for lane, head in heads.items()}
+    last |= {COUNTERS: values[COUNTERS].encode(), LATEST: msgspec.json.encode(latest), SAVED: b"%d" % latest.version}
+    expected = {key: stored[key].revision if key in stored else 0 for key in last} | dict(lock)
+
+    async def commit(puts: Mapping[str, bytes], deletes: list[str]) -> None:
+        if await keys.commit(expected, puts, deletes) is None:
+            raise ServiceTimeout("etcd was changed during the recovery, or the recovery's lease expired; try again")
+
+    old = metadata_in(stored)
+    gone = sorted(old.keys() - values.keys())
+    for start in range(0, len(gone), TRANSACTION_SIZE_MAX):
+        await commit({}, gone[start : start + TRANSACTION_SIZE_MAX])
+    changed = {key: text.encode() for key, text in values.items() if key not in last and old.get(key) != text}
+    for puts in _in_transactions(changed):
+        await commit(puts, [])
+    await commit(last, [])
+
+
+def _in_transactions(puts: Mapping[str, bytes]) -> Iterator[dict[str, bytes]]:
+    """Divide keys into parts that etcd accepts."""
+    part: dict[str, bytes] = {}
+    size = 0
+    for key, value in puts.items():
+        if part and (len(part) == TRANSACTION_SIZE_MAX or size + len(value) > _TRANSACTION_BYTES_MAX):
+            yield part
+            part = {}
+            size = 0
+        part[key] = value
+        size += len(key) + len(value)
+    if part:
+        yield part

@@ -44,13 +44,13 @@ def test_two_clusters_at_one_place() -> None:
 
 
 def test_keys_that_were_lost() -> None:
-    """A new cluster would delete all objects, so the error says to restore the keys."""
+    """A new cluster would delete all objects, so the error names the command that rebuilds the keys."""
 
     async def begin() -> None:
         objects = World()
         await Cluster(World(), objects).open("a")
         again = Cluster(World(), objects)
-        with pytest.raises(ForeignObjects, match="snapshot"):
+        with pytest.raises(ForeignObjects, match="logmq cluster recover"):
             await check(again.keys, again.objects)
 
     run(begin())

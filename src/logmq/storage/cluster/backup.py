@@ -1,0 +1,146 @@
+"""Copies a running cluster to another object store, as it was at one moment.
+
+A plain copy of the bucket takes a while, during which brokers replace and delete objects. So a backup suspends garbage
+collection, reads the metadata and all heads at one revision of etcd, and copies the objects that these heads reach.
+Objects never change, so those that the target has are skipped.
+
+The last write is a catalog with the heads. Only then are the objects of the previous backup deleted, so the target has
+a complete backup at all times. restoring.py turns it into the object store of a cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from hashlib import sha256
+
+from logmq.clock import Clock
+from logmq.errors import StartupError
+from logmq.storage.cluster import identity
+from logmq.storage.cluster.acknowledged import check_keys
+from logmq.storage.cluster.catalog import (
+    BACKUPS,
+    Catalog,
+    encode_catalog,
+    heads_in,
+    list_catalogs,
+    location_of,
+    metadata_in,
+    number_of,
+    numbered,
+    read_whole,
+)
+from logmq.storage.cluster.formats import (
+    BROKERS,
+    CHECKPOINTS,
+    HOLDS,
+    PACKS,
+    PROBES,
+    SEGMENTS,
+    WAL,
+    Head,
+    MalformedObject,
+)
+from logmq.storage.cluster.locks import locked
+from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, answered_within
+from logmq.storage.cluster.takeover import load
+from logmq.storage.cluster.view import announced
+
+_FIRST_FORMAT_WITH_HOLDS = 3
+_COPIES_AT_ONCE = 8
+_RETRY_TIME_S = 60.0
+
+
+@dataclass(slots=True)
+class BackedUp:
+    """The outcome of a backup."""
+
+    object_count: int = 0
+    copied_count: int = 0
+    copied_size: int = 0
+    missing: list[str] = field(default_factory=list)
+    """Objects that the cluster has lost, and that the backup therefore lacks too."""
+
+
+async def back_up(keys: Keys, source: Objects, target: Objects, urls: tuple[str, str], clock: Clock) -> BackedUp:
+    """`urls` are those of the source and the target. Raises: StartupError, ForeignObjects, ServiceTimeout."""
+    source_location, target_location = map(location_of, urls)
+    await identity.check_marked(source)
+    await identity.check(keys, source)
+    await check_keys(keys, source)
+    if any(announced(one).format < _FIRST_FORMAT_WITH_HOLDS for one in (await keys.under(BROKERS)).values()):
+        raise StartupError("a running cluster can be backed up once all of its brokers have been upgraded")
+
+    # One key both suspends garbage collection and keeps other backups away from this target.
+    async with locked(keys, f"{HOLDS}{sha256(target_location.encode()).hexdigest()[:16]}/", "backup") as lock:
+        await _prepare(source, target)
+        stored = await keys.under("")
+        heads = heads_in(stored)
+        catalog = Catalog(metadata_in(stored), source_location, clock.now_ms(), heads)
+        checkpoints = {head.checkpoint for head in heads.values() if head.checkpoint is not None}
+        records = await _reached(source, heads)
+        present = {name for kind in (WAL, CHECKPOINTS, SEGMENTS, PACKS) for name in await target.names(kind)}
+
+        done = BackedUp(len(records) + len(checkpoints))
+        await _copy(source, target, records - present, done)
+        await _copy(source, target, checkpoints - present, done)  # never before what they refer to
+
+        if await answered_within(_RETRY_TIME_S, partial(keys.commit, lock, {})) is None:
+            raise StartupError("the backup has lost its lease in etcd: run it again, and it continues where it stopped")
+        earlier = await _backups_in(target)
+        await target.put(numbered(BACKUPS, max(map(number_of, earlier), default=0) + 1), await encode_catalog(catalog))
+        await target.delete(earlier)
+        await target.delete(sorted(present - records - checkpoints))
+        return done
+
+
+async def _prepare(source: Objects, target: Objects) -> None:
+    """Mark an empty target as a backup of this cluster, or check that it is one."""
+    if not await _backups_in(target):
+        if any(not name.startswith(PROBES) for name in await target.names("")):
+            raise StartupError("the target is neither empty nor a backup of a cluster: choose another path")
+        await target.put(numbered(BACKUPS, 0), b"logmq cluster backup\n")
+    await identity.copy_mark(source, target)
+
+
+async def _backups_in(target: Objects) -> list[str]:
+    """Raises: StartupError: a cluster uses the target, as it does once the backup there has been restored."""
+    listing = await list_catalogs(target)
+    if listing.in_generations:
+        raise StartupError("the target is the object store of a cluster, not a backup: choose another path")
+    return listing.backups
+
+
+async def _reached(objects: Objects, heads: Mapping[int, Head]) -> set[str]:
+    """All objects that these lanes need, except their checkpoints."""
+    names: set[str] = set()
+    try:
+        for lane in (await load(objects, heads)).values():
+            names.update(lane.objects(), lane.recent.values())
+    except (ObjectMissing, MalformedObject) as error:
+        raise StartupError(f"an object is missing or damaged ({error}): see logmq cluster verify") from error
+    return names
+
+
+async def _copy(source: Objects, target: Objects, names: Iterable[str], done: BackedUp) -> None:
+    waiting = iter(sorted(names))
+
+    async def work() -> None:
+        for name in waiting:
+            try:
+                parts = await answered_within(_RETRY_TIME_S, partial(read_whole, source, name))
+            except ObjectMissing:
+                done.missing.append(name)
+                continue
+            await answered_within(_RETRY_TIME_S, partial(target.put, name, *parts))
+            done.copied_count += 1
+            done.copied_size += sum(map(len, parts))
+
+    workers = [asyncio.create_task(work()) for _ in range(_COPIES_AT_ONCE)]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        for worker in workers:
+            worker.cancel()

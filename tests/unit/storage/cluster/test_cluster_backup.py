@@ -1,0 +1,155 @@
+"""G13: a backup of a running cluster has one moment of it."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.contract.stores import append
+from tests.simulation.cluster.virtual_time import run
+from tests.simulation.cluster.world import LinkObjects, World
+from tests.unit.storage.cluster.brokers import Broker, until
+from tests.unit.storage.cluster.recoveries import (
+    T,
+    clock,
+    empty_etcd,
+    link_to,
+    read,
+    recover,
+    serve,
+    with_topic,
+)
+
+from logmq.errors import StartupError
+from logmq.storage.cluster import backup
+from logmq.storage.cluster.catalog import CATALOG
+from logmq.storage.cluster.formats import CHECKPOINTS, WAL
+from logmq.storage.cluster.identity import ForeignObjects
+
+
+async def back_up(world: World, target: World, delay_s: float = 0.0) -> backup.BackedUp:
+    link = link_to(world)
+    link.faults.store_delay_s = delay_s
+    return await backup.back_up(link, LinkObjects(link), LinkObjects(link_to(target)), ("from", "to"), clock())
+
+
+async def restored(target: World) -> Broker:
+    """A broker on a copy of the backup."""
+    copy = World(identity="1" * 16, objects=dict(target.objects), written=dict(target.written))
+    assert "a backup" in (await recover(copy)).loss
+    return await serve(copy, "restored")
+
+
+def test_a_slow_backup_is_consistent_while_a_broker_writes_and_collects() -> None:
+    """Each round appends to all partitions atomically, and replaces objects."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        texts = ["old"]
+        for _ in range(2):
+            acknowledged_count = len(texts)
+            copying = asyncio.ensure_future(back_up(a.world, target, delay_s=0.5))
+            while not copying.done():
+                texts.append(str(len(texts)))
+                await a.member.store.append([append(one, texts[-1].encode()) for one in T], atomic=True)
+                await asyncio.sleep(0.3)
+                await a.member.store.maintenance.checkpoint()
+            assert not copying.result().missing
+            b = await restored(target)
+            (found,) = {tuple(await read(b, partition)) for partition in T}
+            assert acknowledged_count <= len(found) < len(texts)
+            assert list(found) == texts[: len(found)]
+            b.crash()
+        await a.member.store.maintenance.checkpoint()
+        assert len(a.world.names(CHECKPOINTS, late=False)) == 1, "garbage is collected again"
+
+    run(scenario())
+
+
+def test_a_later_backup_copies_what_is_new_and_deletes_what_is_gone() -> None:
+    """If it is interrupted, the earlier one stays as it was."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        await back_up(a.world, target)
+        await a.put(T[0], b"new")
+        assert (await back_up(a.world, target)).copied_count == 1
+
+        await a.member.meta.begin_drop("t")
+        await a.member.meta.finish_drop("t")
+        await a.member.store.maintenance.checkpoint()
+        interrupted = asyncio.ensure_future(back_up(a.world, target))
+        await until(lambda: bool(target.names(CHECKPOINTS, late=False)))
+        interrupted.cancel()
+        assert await read(await restored(target), T[0]) == ["old", "new"]
+
+        await back_up(a.world, target)
+        assert not target.names(WAL, late=False)
+        assert len(target.names(CATALOG, late=False)) == 1
+
+    run(scenario())
+
+
+def test_two_restores_of_one_backup_share_no_epoch_and_no_ids() -> None:
+    """Clients of the first may meet the second."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        await back_up(a.world, target)
+        first = await restored(target)
+        topic = await first.create("new")
+        producer_id = await first.member.meta.take_producer_ids(1000)
+        second = await restored(target)
+        assert (await second.create("new")).id > topic.id
+        assert second.member.store.epochs.is_before_loss(first.member.store.epochs.current)
+        assert second.member.store.epochs.loss.first_producer_id > producer_id + 1000
+
+    run(scenario())
+
+
+def test_a_backup_overwrites_nothing_else() -> None:
+    """Not its own cluster, the backup of another one, a backup that was restored, or somebody's files."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        of_other = World()
+        await back_up((await with_topic()).world, of_other)
+        in_use = World()
+        await back_up(a.world, in_use)
+        await recover(in_use)
+        files = World()
+        files.put("wal/report.txt", b"")
+        for target in (a.world, of_other, in_use, files):
+            before = dict(target.objects)
+            with pytest.raises((StartupError, ForeignObjects), match="choose another path"):
+                await back_up(a.world, target)
+            assert target.objects == before
+
+    run(scenario())
+
+
+def test_a_backup_is_not_used_with_the_etcd_of_its_cluster() -> None:
+    """Nor does the etcd of a restored cluster start on the original objects."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        await back_up(a.world, target)
+        a.crash()
+        b = await restored(target)
+        b.crash()
+
+        target.values = a.world.values
+        with pytest.raises(ForeignObjects, match="are a backup"):
+            await serve(target, "c")
+        with pytest.raises(StartupError, match="into an empty etcd"):
+            await recover(target)
+        mixed = empty_etcd(a.world)
+        mixed.values = b.world.values
+        with pytest.raises(ForeignObjects, match="belong to another etcd"):
+            await serve(mixed, "c")
+
+    run(scenario())

@@ -37,6 +37,7 @@ leader must write a checkpoint first, which it soon does if it lives.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from logmq.storage.cluster import identity
@@ -58,6 +59,8 @@ from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
 from logmq.storage.cluster.takeover import CheckpointReader
 
 _KINDS = (WAL, CHECKPOINTS, SEGMENTS, PACKS)
+_OWN_NAME = re.compile(r"[a-z]+/[^/]+/[0-9]+")
+"""Other tools leave folder markers and unfinished copies, which are not ours to delete."""
 
 
 async def collect(keys: Keys, objects: Objects) -> int | None:
@@ -74,7 +77,7 @@ async def collect(keys: Keys, objects: Objects) -> int | None:
 
 async def find(keys: Keys, objects: Objects) -> list[str] | None:
     """The objects that are garbage, which may also be deleted much later. Returns None and raises as `collect`."""
-    names = [name for kind in _KINDS for name in await objects.names(kind)]
+    names = [name for kind in _KINDS for name in await objects.names(kind) if _OWN_NAME.fullmatch(name)]
     living = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
     await identity.check(keys, objects)
     await check_keys(keys, objects)

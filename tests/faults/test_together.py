@@ -37,4 +37,11 @@ def test_a_single_broker_survives_faults_on_a_full_disk(tmp_path: Path) -> None:
 def test_a_cluster_survives_each_kind_of_fault(tmp_path: Path) -> None:
     """The cluster has three brokers, whose leaders move."""
     with Etcd(tmp_path / "etcd") as etcd:
-        play(Cluster(tmp_path, etcd.address), 4, faults.ON_A_CLUSTER)
+        play(Cluster(tmp_path, etcd), 4, faults.ON_A_CLUSTER)
+
+
+@pytest.mark.long
+def test_a_cluster_survives_the_loss_of_etcd_and_a_restore(tmp_path: Path) -> None:
+    """G13: only the restore of a backup loses anything, and it fools no client."""
+    with Etcd(tmp_path / "etcd") as etcd:
+        play(Cluster(tmp_path, etcd), 5, faults.CLUSTER_RECOVERIES)

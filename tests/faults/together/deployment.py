@@ -22,6 +22,7 @@ import httpx
 from tests.faults.campaign import free_port
 from tests.faults.small_disk import small_disk
 from tests.integration.broker import MIB, BrokerProcess, logmq, run
+from tests.integration.cluster.processes import Etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
 
 from logmq.storage.cluster.inspection import look
@@ -245,9 +246,13 @@ class Cluster(Deployment):
 
     may_refuse_writes = True
 
-    def __init__(self, directory: Path, etcd_address: str) -> None:
-        self._url = f"etcd://{etcd_address}/{uuid4().hex}"
-        self._objects = f"--objects=file://{directory}/objects"
+    def __init__(self, directory: Path, etcd: Etcd) -> None:
+        """For faults that replace its data, `etcd` must have its files in the subdirectory of that name."""
+        self.etcd = etcd
+        self.etcd_dir = directory / "etcd" / "data"
+        self.objects_dir = directory / "objects"
+        self._url = f"etcd://{etcd.address}/{uuid4().hex}"
+        self._objects = f"--objects=file://{self.objects_dir}"
         super().__init__(directory, directory / "unused", f"--cluster={self._url}", 3, [self._objects])
 
     def is_member(self, node: Node) -> bool:
@@ -257,7 +262,11 @@ class Cluster(Deployment):
     def verify(self) -> None:
         for node in self.nodes:
             self.stop(node)
-        code, words = logmq("cluster", "verify", f"--cluster={self._url}", self._objects)
+        self.command("verify")
+
+    def command(self, *arguments: str) -> None:
+        """Run a command of `logmq cluster`. Raises: AssertionError."""
+        code, words = logmq("cluster", *arguments, f"--cluster={self._url}", self._objects)
         assert code == 0, words
 
 

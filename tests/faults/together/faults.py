@@ -216,9 +216,9 @@ def put_back_older_directory(stage: Stage, random: Random) -> None:
 
 
 @contextmanager
-def _rollback(stage: Stage, directory: Path) -> Iterator[None]:
-    """Copy a directory, let all clients go on, kill the broker and put the copy back. The block starts the broker."""
-    deployment, (node,) = stage.deployment, stage.deployment.nodes
+def _rollback(stage: Stage, directory: Path, copy: Callable[[], Path] | None = None) -> Iterator[None]:
+    """Copy a directory, let all clients go on, kill the brokers and put the copy back. The block starts them again."""
+    deployment = stage.deployment
     scripts = [workload.across_rollback() for workload in stage.workloads]
 
     def advance_scripts() -> None:
@@ -227,22 +227,82 @@ def _rollback(stage: Stage, directory: Path) -> Iterator[None]:
 
     advance_scripts()
     start_s, safe = time.monotonic(), stage.history.confirmed()
-    deployment.await_backup()
-    with _frozen(node):
-        older = _copy(stage, directory)
+    if copy is None:
+        deployment.await_backup()
+        with _frozen(deployment.nodes[0]):
+            older = _copy(stage, directory)
+    else:
+        older = copy()
     advance_scripts()
     stage.await_progress()
     stage.recovery_count += 1
-    node.relay.cut()
-    deployment.kill(node)
+    for node in deployment.nodes:
+        node.relay.cut()
+        deployment.kill(node)
     stage.history.roll_back(safe)
     stage.rollbacks.append(Rollback(start_s, time.monotonic()))
     shutil.rmtree(directory)
     shutil.copytree(older, directory)
     yield
+    if len(deployment.nodes) > 1:  # they reach each other through the relays
+        _mend(stage)
     advance_scripts()
-    node.relay.mend()
+    _mend(stage)
     advance_scripts()
+
+
+def _mend(stage: Stage) -> None:
+    for node in stage.deployment.nodes:
+        node.relay.mend()
+
+
+# -- a cluster's etcd, which G13 says that the object store can do without --------------------------------------------
+
+
+def lose_etcd(stage: Stage, random: Random) -> None:
+    """etcd dies under load, and `logmq cluster recover` fills an empty one."""
+    deployment = stage.deployment
+    deployment.etcd.kill()
+    time.sleep(random.uniform(0, 8))
+    for node in deployment.nodes:
+        deployment.kill(node)
+    _recover(stage)
+
+
+def put_back_older_etcd(stage: Stage, random: Random) -> None:
+    """etcd is replaced by an older copy while the brokers run. They recover without an operator."""
+    deployment = stage.deployment
+    deployment.etcd.kill()
+    older = _copy(stage, deployment.etcd_dir)
+    deployment.etcd.start()
+    stage.await_progress()
+    deployment.etcd.kill()
+    shutil.rmtree(deployment.etcd_dir)
+    shutil.copytree(older, deployment.etcd_dir)
+    deployment.etcd.start()
+
+
+def restore_cluster(stage: Stage, random: Random) -> None:
+    """Both etcd and the object store are lost. The backup was made under load, and is some seconds behind."""
+    deployment = stage.deployment
+    backup = deployment.directory / "backup"
+
+    def back_up() -> Path:
+        deployment.command("backup", f"file://{backup}")
+        return backup
+
+    with _rollback(stage, deployment.objects_dir, back_up):
+        deployment.etcd.kill()
+        _recover(stage)
+
+
+def _recover(stage: Stage) -> None:
+    """etcd and the brokers are down."""
+    deployment = stage.deployment
+    shutil.rmtree(deployment.etcd_dir)
+    deployment.etcd.start()
+    deployment.command("recover")
+    deployment.start(*deployment.nodes)
 
 
 EVERYWHERE: list[Fault] = [kill, stop, freeze, lose_requests, lose_answers, throttle]
@@ -251,4 +311,5 @@ RESTORES: list[Fault] = [restore, restore_at_start, put_back_older_directory]
 ON_A_SINGLE_BROKER = [*EVERYWHERE, *FILE_FAULTS, *RESTORES]
 ON_A_SMALL_DISK = [kill, stop, fill_disk, fill_disk]
 ON_A_CLUSTER = [*EVERYWHERE, kill_until_replaced, freeze_until_replaced]
+CLUSTER_RECOVERIES = [lose_etcd, put_back_older_etcd, restore_cluster]
 IN_THE_SHORT_RUN = [kill, freeze, lose_requests, lose_answers, lose_files, restore]

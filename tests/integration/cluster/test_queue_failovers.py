@@ -16,4 +16,4 @@ from tests.integration.cluster.processes import Etcd
 @pytest.mark.timeout(600)
 def test_no_job_is_lost_and_no_confirmed_one_is_repeated(etcd: Etcd, tmp_path: Path) -> None:
     """Each time the victim is the broker that has the queue. A paused one wakes up after it has been replaced."""
-    play(Cluster(tmp_path, etcd.address), 1, [kill_until_replaced, freeze_until_replaced, stop], [Queues])
+    play(Cluster(tmp_path, etcd), 1, [kill_until_replaced, freeze_until_replaced, stop], [Queues])

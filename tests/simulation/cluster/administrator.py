@@ -33,6 +33,8 @@ class Administrator:
         self, random: Random, violations: list[str], any_broker: Any, send: Send, leading: Leading, empty: Empty
     ) -> None:
         """`leading` returns the brokers that believe they lead a partition; `empty` lets one hand its lanes over."""
+        self.may_lose_etcd = False
+        """If so, a drop that was begun but never confirmed may be undone."""
         self._random = random
         self._violations = violations
         self._any_broker = any_broker
@@ -67,7 +69,7 @@ class Administrator:
                     self._violations.append(f"{name} is not there, and was created")
             except (Unavailable, NotLeader, ServiceTimeout, TimeoutError, asyncio.CancelledError) as error:
                 if act != self._write:  # a drop that was going on may have ended, and the topic been made again
-                    stays = self._known[name] == "going" and act != self._create
+                    stays = self._known[name] == "going" and act != self._create and not self.may_lose_etcd
                     self._known[name] = "going" if stays else "unknown"
                 if isinstance(error, asyncio.CancelledError):
                     raise

@@ -142,6 +142,8 @@ class Ledger:
 class Campaign:
     """One run."""
 
+    machine_type = Machine
+
     def __init__(self, seed: int, length_s: float = 120.0) -> None:
         self._seed = seed
         self.random = Random(seed)
@@ -171,7 +173,8 @@ class Campaign:
         self.world.commit({}, topics(), ())
         count = self.random.choice([2, 3, 3, 4])
         self._machines = [
-            Machine(number, self.random, self._link, self._network, self.ledger.violations) for number in range(count)
+            self.machine_type(number, self.random, self._link, self._network, self.ledger.violations)
+            for number in range(count)
         ]
         administrator = Administrator(
             self.random, self.ledger.violations, self._any, self._send, self._leading, self._empty
@@ -188,7 +191,7 @@ class Campaign:
             asyncio.ensure_future(administrator.insist()),
             asyncio.ensure_future(sweep(Link(self.world, Random(self._seed), self.faults))),
         ]
-        await asyncio.sleep(self._length_s)
+        await self._let_time_pass(administrator)
         for task in [operating, *clients]:
             task.cancel()
         await self._await_leaders()
@@ -205,6 +208,9 @@ class Campaign:
         await self._audit(administrator)
         self.ledger.violations += self.world.violations
         return self.ledger
+
+    async def _let_time_pass(self, administrator: Administrator) -> None:
+        await asyncio.sleep(self._length_s)
 
     async def _drain(self) -> None:
         """An operator, who wants brokers to lead nothing, and changes their mind."""

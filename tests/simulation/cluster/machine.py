@@ -77,6 +77,7 @@ class Machine:
             await asyncio.wait([calm, ending], return_when=asyncio.FIRST_COMPLETED)
             if self.link is not None:
                 self.link.thaw()
+                self.link.loses_transactions = False
             while self.calm.is_set() and not self.over and not life.done():
                 await asyncio.wait([life], timeout=1)
             for task in (calm, ending):

@@ -33,6 +33,7 @@ from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
 _log = logger(__name__)
 
 _BUSY_INTERVAL_S = 5.0
+_FLUSH_TIMEOUT_S = 5.0
 _TIDY_EVERY = 60
 """After this many notes, the redundant notes of dead brokers are deleted."""
 _SIZE_MAX = 64 * 1024
@@ -166,14 +167,23 @@ class Notes:
         if self._writing is None and self._clock.monotonic() >= self._due_s:
             self._start()
 
-    async def maintain(self, *, at_once: bool = False) -> None:
+    async def maintain(self) -> None:
         """Write a note if one is due; to be called every second or so. A failure is made up for at the next call."""
         lanes = self._lanes()
-        is_quiet, self._seen = lanes == self._seen, lanes
-        if self._writing is None and (at_once or is_quiet or self._clock.monotonic() >= self._due_s):
+        is_quiet = lanes == self._seen
+        self._seen = lanes
+        if self._writing is None and (is_quiet or self._clock.monotonic() >= self._due_s):
             self._start()
-        if at_once and self._writing is not None:
-            await asyncio.wait([self._writing])
+
+    async def flush(self) -> None:
+        """Try for a short time to note the very last commits."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_FLUSH_TIMEOUT_S):
+                while self._writing is not None:  # that note may lack them
+                    await asyncio.wait([self._writing])
+                self._start()
+                if self._writing is not None:
+                    await asyncio.wait([self._writing])
 
     def _lanes(self) -> Note:
         return Note.of({lane: head for lane, head in self._leadership.heads.items() if head.commit_number})

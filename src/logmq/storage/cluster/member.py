@@ -200,6 +200,8 @@ class ClusterMember:
             task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks)
+        if self.store.failure is not None and not self._store_watch.is_stalled:
+            await self.store.notes.flush()  # etcd may be lost, and a recent snapshot of it must not look current
 
     # -- what is to be done ------------------------------------------------------------------------------------------
 

@@ -97,7 +97,7 @@ class ClusterStore:
         self.erasure = ClusterErasure(partitions, objects, put, checkpoints, clock, config.checkpoint_interval_ms)
         self.epochs = Epochs()
         self.history = History()
-        self._notes = Notes(partitions, leadership, objects, clock)
+        self.notes = Notes(partitions, leadership, objects, clock)
         self.recovery = RecoveryStatistics(0.0, 0, 0, 0, 0, 0, 0)
         self.leadership = leadership
         self._objects = objects
@@ -181,7 +181,7 @@ class ClusterStore:
             self.metrics.commits += 1
             self.metrics.commit_seconds.observe(self._clock.monotonic() - batch.began)
             self._keep(batch)
-            self._notes.committed()
+            self.notes.committed()
         self.metrics.appends += sum([len(call.appends) for call in batch.calls])
         self.metrics.records += batch.record_count
         self.metrics.inline_bytes += batch.record_size
@@ -342,7 +342,7 @@ class ClusterStore:
 
     def backup_objects(self, generation: int) -> NoReturn:
         """See `Inspectable.backup_objects`."""
-        raise RequestError("a cluster cannot be backed up in this way: its records are in the object store already")
+        raise RequestError("a cluster cannot be backed up in this way: use logmq cluster backup")
 
     def leads(self, partition: TopicPartition) -> bool:
         """See `LogStore.leads`."""
@@ -429,7 +429,7 @@ class ClusterStore:
         if self.failure is None:
             try:
                 await self.format_gate.advance()
-                await self._notes.maintain()
+                await self.notes.maintain()
                 await self.maintenance.maintain()
                 self.compaction.begin()
                 if self.compaction.is_allowed:  # it, too, leaves batches that earlier versions cannot read
@@ -447,9 +447,7 @@ class ClusterStore:
         await self.compaction.close()
         await self.erasure.close()
         if self.failure is None:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_LAST_CHECKPOINT_TIMEOUT_S):
-                    await self._notes.maintain(at_once=True)
+            await self.notes.flush()
         if self.failure is None and self.maintenance.has_commits():
             with suppress(TimeoutError, LogMQError):
                 async with asyncio.timeout(_LAST_CHECKPOINT_TIMEOUT_S):

@@ -68,8 +68,7 @@ async def write(broker: Broker, text: str) -> None:
 
 async def noted(broker: Broker) -> None:
     """Wait until a note in the object store names the last commit."""
-    await asyncio.sleep(0.1)
-    await broker.member.store._notes.maintain(at_once=True)
+    await broker.member.store.notes.flush()
 
 
 async def read(broker: Broker, partition: TopicPartition) -> list[str]:

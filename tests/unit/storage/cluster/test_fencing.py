@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from tests.contract.stores import append
 from tests.simulation.cluster.virtual_time import run
+from tests.simulation.cluster.world import LinkObjects
 from tests.unit.storage.cluster.brokers import Broker
 from tests.unit.storage.cluster.recoveries import (
     T,
@@ -20,6 +21,7 @@ from tests.unit.storage.cluster.recoveries import (
 )
 
 from logmq.errors import LogMQError, StartupError, Unavailable
+from logmq.storage.cluster.acknowledged import is_outdated
 from logmq.storage.cluster.identity import ForeignObjects
 from logmq.storage.engine import Appended
 
@@ -112,7 +114,7 @@ def test_only_one_of_two_simultaneous_recoveries_can_be_used(delay_s: float) -> 
 
 @pytest.mark.parametrize("change", ["records", "settings"])
 def test_a_broker_stops_when_etcd_goes_back_under_it(change: str) -> None:
-    """It never applies the outdated retention."""
+    """It never applies the outdated retention, and the next start knows that etcd is outdated."""
 
     async def scenario() -> None:
         a = await with_topic()
@@ -127,5 +129,7 @@ def test_a_broker_stops_when_etcd_goes_back_under_it(change: str) -> None:
         await a.member.store.maintain()
         assert a.failures
         assert a.member.store.bounds(T[0]).log_start_offset == 0
+        await a.member.close()
+        assert await is_outdated(a.link, LinkObjects(a.link))
 
     run(scenario())

@@ -84,9 +84,7 @@ async def open_engine(
         raise InvalidConfig("--backup-restore needs --backup, the address of the backup")
     if config.backup is not None:
         if directory is None:
-            raise InvalidConfig(
-                "--backup is for a single broker: a cluster has its records in the object store already"
-            )
+            raise InvalidConfig("--backup is for a single broker: back up a cluster with logmq cluster backup")
         return await _open_with_backup(directory, config, address, stack, stopping, on_failure, clock)
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)

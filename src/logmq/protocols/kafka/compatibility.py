@@ -51,7 +51,7 @@ REMARKS: Mapping[str, str] = {
     " Unicode classes",
     "api_versions": "the Java client also gets the features of Kafka 4.4: `metadata.version`, `group.version`,"
     " `share.version` and `transaction.version`",
-    "offset_for_leader_epoch": "each start of a single broker opens an epoch; a cluster stays in one",
+    "offset_for_leader_epoch": "each start of a single broker opens an epoch; in a cluster, only a loss of data",
     "describe_acls": "SECURITY_DISABLED if `authentication` is off",
     "create_acls": "`*` matches all names or all users, never part of a name; hosts must be IP addresses",
     "describe_configs": "topics, groups and the broker; the broker's settings are read-only",

@@ -11,6 +11,8 @@ In the key store, under the cluster's prefix:
     changes/<incarnation>     identifies that broker's last change of topics or entries, see meta.py
     secret                    32 random bytes that the brokers of the cluster share
     topics/<name>, counters, entries/<kind>/<key>    see meta.py
+    catalog/...               see catalog.py
+    recovering/<token>        the lock of a recovery, see restoring.py
 
 In the object store:
 
@@ -20,6 +22,7 @@ In the object store:
     packs/<incarnation>/<number>       bytes of many small logs, collected from many commits
     cluster                            the cluster that the objects belong to, see identity.py
     acknowledged/<incarnation>/<number>    what the keys must know, see acknowledged.py
+    catalog/...                        a copy of the metadata, see catalog.py
     probe/<name>                       exists for a moment, to test whether the store can be written
 
 An incarnation is one start of a broker. It numbers its objects, so no name is used twice. The objects of `wal/` and

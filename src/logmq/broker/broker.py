@@ -145,6 +145,10 @@ class BrokerCore(TopicLogs):
 
     async def stop(self) -> None:
         """Store what the queues have pending, and stop their background work. Call it before the store is closed."""
+        self.groups.coordinators.stop_rechecking()
+        self.transactions.coordinators.stop_rechecking()
+        if "streams" in vars(self):
+            self.streams.coordinators.stop_rechecking()
         if "registry" in vars(self):
             await self.registry.close()
         if "schedules" in vars(self):

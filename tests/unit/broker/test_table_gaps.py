@@ -104,6 +104,7 @@ async def test_only_the_named_loss_is_accepted_and_it_stays_so(directory, caplog
     await with_damaged_offsets(directory)
     async with opened(directory, accept_lost_rows=(f"{OFFSETS_TOPIC}/0:1-2",)) as (http, _):
         assert (await http.client.get("/groups/only")).status_code == 500
+    assert http.broker.metrics.storage.incomplete_tables == 0, "a stopped broker reads no more"
     for accepted in (advised(caplog), ()):
         async with opened(directory, accept_lost_rows=accepted) as (http, _):
             assert (await http.client.get("/groups/only")).status_code == 404

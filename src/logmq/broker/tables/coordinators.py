@@ -219,6 +219,11 @@ class Coordinators(Generic[C]):
 
     # -- unreadable rows ---------------------------------------------------------------------------------------------
 
+    def stop_rechecking(self) -> None:
+        """Look for unreadable rows no longer, because the store is about to be closed."""
+        for task in self._mending.values():
+            task.cancel()
+
     async def _look_after_gaps(self, table: Table[Any]) -> None:
         if table.gaps and is_accepted(table.gaps, self._topics.config):
             where = {"partition": str(table.partition)}

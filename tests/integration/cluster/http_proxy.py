@@ -43,7 +43,7 @@ class HttpProxy:
         self.ignores_next_commit = False
         """Whether the next write of a commit's object gets no answer, for as long as its client waits."""
         self.requests: Counter[str] = Counter()
-        """How many came, by method."""
+        """How many came, by method, except the listings of the catalog, which brokers repeat all the time."""
         self.faults: list[str] = []
         """The paths of those that did not get their answer."""
         self._server = _Server(self, urlsplit(upstream).netloc, host)
@@ -88,7 +88,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _answer(self) -> None:
         proxy = self.server.proxy
-        proxy.requests[self.command] += 1
+        if not ("list-type=" in self.path and "catalog" in self.path):
+            proxy.requests[self.command] += 1
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         if proxy.ignores_next_commit and self.command == "PUT" and "/wal/" in self.path:
             proxy.ignores_next_commit = False

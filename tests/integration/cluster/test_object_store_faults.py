@@ -142,7 +142,7 @@ def test_a_broker_that_cannot_reach_the_store_leaves_and_rejoins(
 
 
 def test_an_idle_cluster_writes_nothing(brokers: Brokers, proxy: HttpProxy) -> None:
-    """No PUT once the last checkpoints are written, and no other request either, by any of its brokers."""
+    """No PUT once the last checkpoints are written, and no other request but the listing of the catalog."""
     broker, _ = brokers.start_some(2)
     assert broker.ask(b"PRODUCE t one") == [b"OK 0"]
     deadline = time.monotonic() + 20

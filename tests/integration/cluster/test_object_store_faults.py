@@ -16,6 +16,7 @@ from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
 
 from logmq.errors import StartupError
+from logmq.storage.cluster.fencing import CHECK_INTERVAL_S
 from logmq.storage.cluster.inspection import orphans
 from logmq.storage.objects.connecting import open_objects
 from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeout
@@ -145,6 +146,7 @@ def test_an_idle_cluster_writes_nothing(brokers: Brokers, proxy: HttpProxy) -> N
     """No PUT once the last checkpoints are written, and no other request but the listing of the catalog."""
     broker, _ = brokers.start_some(2)
     assert broker.ask(b"PRODUCE t one") == [b"OK 0"]
+    time.sleep(CHECK_INTERVAL_S)  # the next listing finds the replaced catalogs, which are then deleted
     deadline = time.monotonic() + 20
     before = -1
     while before != (before := sum(proxy.requests.values())):

@@ -36,6 +36,16 @@ class TopicLogs:
         self.epochs = store.epochs
         """The current epoch, and where the earlier ones ended."""
 
+    @property
+    def epoch_for_event_ids(self) -> int | None:
+        """The epoch that live streams add to their ids, if any.
+
+        A cluster is in epoch 0 until it loses data. It says so once no broker is left that would refuse such an id.
+        """
+        if self.epochs.current or (not self.alone and self.cluster.membership.is_upgraded):
+            return self.epochs.current
+        return None
+
     # -- leaders -----------------------------------------------------------------------------------------------------
 
     def check_leader(self, partition: TopicPartition) -> None:

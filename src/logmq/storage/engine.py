@@ -586,6 +586,11 @@ class Membership(Protocol):
         ...
 
     @property
+    def is_upgraded(self) -> bool:
+        """Whether all brokers know this version's formats, and earlier ones can no longer join."""
+        ...
+
+    @property
     def outage(self) -> str | None:
         """Which service of the cluster this broker cannot use at the moment, in words; None if all work."""
         ...

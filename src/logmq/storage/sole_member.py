@@ -35,6 +35,11 @@ class SoleMember:
         """See `Membership.suspect`. There is no other broker."""
 
     @property
+    def is_upgraded(self) -> bool:
+        """See `Membership.is_upgraded`."""
+        return True
+
+    @property
     def outage(self) -> None:
         """See `Membership.outage`."""
 

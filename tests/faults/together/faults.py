@@ -244,16 +244,14 @@ def _rollback(stage: Stage, directory: Path, copy: Callable[[], Path] | None = N
     shutil.rmtree(directory)
     shutil.copytree(older, directory)
     yield
-    if len(deployment.nodes) > 1:  # they reach each other through the relays
-        _mend(stage)
     advance_scripts()
-    _mend(stage)
-    advance_scripts()
-
-
-def _mend(stage: Stage) -> None:
-    for node in stage.deployment.nodes:
+    if len(deployment.nodes) > 1:  # back behind their relays, see `restore_cluster`
+        for node in deployment.nodes:
+            deployment.stop(node)
+        deployment.start(*deployment.nodes)
+    for node in deployment.nodes:
         node.relay.mend()
+    advance_scripts()
 
 
 # -- a cluster's etcd, which G13 says that the object store can do without --------------------------------------------
@@ -267,6 +265,7 @@ def lose_etcd(stage: Stage, random: Random) -> None:
     for node in deployment.nodes:
         deployment.kill(node)
     _recover(stage)
+    deployment.start(*deployment.nodes)
 
 
 def put_back_older_etcd(stage: Stage, random: Random) -> None:
@@ -294,6 +293,8 @@ def restore_cluster(stage: Stage, random: Random) -> None:
     with _rollback(stage, deployment.objects_dir, back_up):
         deployment.etcd.kill()
         _recover(stage)
+        for node in deployment.nodes:  # the relays are cut, but the brokers have to reach each other
+            deployment.start(node, flags=[f"--advertise=127.0.0.1:{node.port}"])
 
 
 def _recover(stage: Stage) -> None:
@@ -302,7 +303,6 @@ def _recover(stage: Stage) -> None:
     shutil.rmtree(deployment.etcd_dir)
     deployment.etcd.start()
     deployment.command("recover")
-    deployment.start(*deployment.nodes)
 
 
 EVERYWHERE: list[Fault] = [kill, stop, freeze, lose_requests, lose_answers, throttle]

@@ -88,6 +88,7 @@ class Membership:
     """The membership as one broker knows it."""
 
     outage = None
+    is_upgraded = True
 
     def __init__(self, network: Network, node: Node) -> None:
         self._network = network

@@ -151,8 +151,10 @@ class Streams:
         return 0 if topic is None else self.logs.epochs.epoch_of(offset - stream.row.base, topic, 0)
 
     def check_not_lost(self, stream: DurableStream, offset: int, epoch: int) -> None:
-        """Check that the stream still has what led to an offset in this epoch, unless that is 0. Raises: OffsetGone."""
-        end = self.logs.epochs.end_of(epoch, self.topic(stream), 0) if epoch else None
+        """Check that the stream still has what led to an offset in this epoch. Raises: OffsetGone."""
+        if epoch == 0 and self.logs.alone:  # there it means unknown, while a cluster begins in epoch 0
+            return
+        end = self.logs.epochs.end_of(epoch, self.topic(stream), 0)
         if end is not None and offset - stream.row.base > end.offset:
             raise OffsetGone("the stream has lost data before this offset, as in a restore; read it from -1 again")
 

@@ -93,6 +93,11 @@ class ClusterMembership:
         return self._view is not None and self._incarnation in self._view.drained
 
     @property
+    def is_upgraded(self) -> bool:
+        """See `Membership.is_upgraded`."""
+        return self._store.format_gate.is_open
+
+    @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:

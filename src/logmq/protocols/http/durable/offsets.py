@@ -2,7 +2,7 @@
 
     0000000031064400_0000000000000042       the epoch in which the stream got here, and the offset of the next record
 
-The epoch shows whether the records before the offset have been lost since. It is not checked if it is 0.
+The epoch shows whether the records before the offset have been lost since. A single broker does not check epoch 0.
 
 A cursor counts intervals of 20 seconds. Clients send it back, so that a cache does not return the same response to long
 polls forever.

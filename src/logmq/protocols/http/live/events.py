@@ -36,11 +36,11 @@ class EventFormat(Protocol):
     keep_alive: bytes
     """Sent after a while of silence; empty if the connection handles that itself."""
 
-    def begin(self, position: str, epoch: int) -> bytes:
+    def begin(self, position: str, epoch: int | None) -> bytes:
         """The start of the stream, from which a client continues if it loses the connection before the first record."""
         ...
 
-    def reached(self, position: str, epoch: int) -> bytes:
+    def reached(self, position: str, epoch: int | None) -> bytes:
         """An event that lets the client resume here, even if the broker loses some of the records sent so far."""
         ...
 
@@ -66,13 +66,13 @@ class ServerSentEvents:
         self._frame = frame
         self.keep_alive = frame(b":\n\n")
 
-    def begin(self, position: str, epoch: int) -> bytes:
+    def begin(self, position: str, epoch: int | None) -> bytes:
         """An event without data only sets the id."""
         return self._frame(f"retry: {_RETRY_MS}\nid: {position}\n\n".encode()) + self.reached(position, epoch)
 
-    def reached(self, position: str, epoch: int) -> bytes:
+    def reached(self, position: str, epoch: int | None) -> bytes:
         """An id with the epoch, in an event of its own, since programs read the ids of records as offsets."""
-        return self._frame(f"id: {position}@{epoch}\n\n".encode()) if epoch else b""
+        return b"" if epoch is None else self._frame(f"id: {position}@{epoch}\n\n".encode())
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
         """One event for each record."""
@@ -97,11 +97,11 @@ class SocketMessages:
     name = "socket"
     keep_alive = b""  # pings do that
 
-    def begin(self, position: str, epoch: int) -> bytes:
+    def begin(self, position: str, epoch: int | None) -> bytes:
         """A message with the start of the stream."""
-        return _frame(_encode({"type": "begin", "position": position, "epoch": epoch}))
+        return _frame(_encode({"type": "begin", "position": position, "epoch": epoch or 0}))
 
-    def reached(self, position: str, epoch: int) -> bytes:
+    def reached(self, position: str, epoch: int | None) -> bytes:
         """Nothing: the client adds the epoch from `begin` itself."""
         return b""
 

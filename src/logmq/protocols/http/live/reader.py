@@ -101,7 +101,7 @@ class LiveReader:
         self.positions[index] = next_offset
         if len(chosen) < len(records):
             events += self.format.skipped(len(records) - len(chosen), self.positions.render())
-        return events and events + self.format.reached(self.positions.render(), self._broker.epochs.current)
+        return events and events + self.format.reached(self.positions.render(), self._broker.epoch_for_event_ids)
 
 
 _WINDOW_S = 1.0

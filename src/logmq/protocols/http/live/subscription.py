@@ -67,7 +67,7 @@ class LiveSubscription:
     async def __aenter__(self) -> LiveSubscription:
         format = self._selection.format
         problems = [format.problem(problem_of(problem)) for problem in self._problems]
-        begin = format.begin(self._reader.positions.render(), self._context.broker.epochs.current)
+        begin = format.begin(self._reader.positions.render(), self._context.broker.epoch_for_event_ids)
         self._output.write(b"".join([begin, *problems]))
         self._catching_up = self._loop.create_task(self._catch_up())
         if self._access.limited:

@@ -59,8 +59,8 @@ class StorageMetrics:
     """Counters of a store since its start."""
 
     __slots__ = (
-        "appends", "checkpoints", "cold_reads", "commit_seconds", "commits", "inline_bytes", "read_bytes", "reads",
-        "records", "span_bytes", "sync_seconds",
+        "appends", "checkpoints", "cold_reads", "commit_seconds", "commits", "incomplete_tables", "inline_bytes",
+        "read_bytes", "reads", "records", "span_bytes", "sync_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -81,6 +81,8 @@ class StorageMetrics:
         self.cold_reads = 0
         """Reads that waited for the disk in a thread."""
         self.read_bytes = 0
+        self.incomplete_tables = 0
+        """Partitions of internal tables that are waiting for unreadable rows now."""
 
     @property
     def appended_bytes(self) -> int:
@@ -92,8 +94,8 @@ class ClusterMetrics:
     """Counters of a broker on an object store since its start."""
 
     __slots__ = (
-        "lanes_begun", "lanes_given", "put_bytes", "put_retries", "put_seconds", "takeover_seconds",
-        "transaction_seconds",
+        "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun", "lanes_given", "object_requests",
+        "put_bytes", "put_retries", "put_seconds", "takeover_seconds", "transaction_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -109,6 +111,10 @@ class ClusterMetrics:
         """Lanes taken over."""
         self.lanes_given = 0
         """Lanes handed over."""
+        self.object_requests = {"put": 0, "get": 0, "list": 0}
+        self.etcd_used_bytes = 0
+        self.etcd_quota_bytes = 0
+        self.etcd_is_full = False
 
 
 class RequestMetrics:

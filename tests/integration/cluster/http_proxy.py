@@ -28,6 +28,9 @@ class Fault(Enum):
     REFUSE = "answered with 503, not passed on"
     CUT = "carried out, the answer lost"
     FREEZE = "held until the fault is another one"
+    NO_ROUTE = "answered with the proxy's own 404"
+    MAINTENANCE = "answered with a web page and status 200"
+    NO_ERROR_BODY = "passed on, but an error loses its body"
 
 
 class HttpProxy:
@@ -40,7 +43,7 @@ class HttpProxy:
         self.ignores_next_commit = False
         """Whether the next write of a commit's object gets no answer, for as long as its client waits."""
         self.requests: Counter[str] = Counter()
-        """How many came, by method."""
+        """How many came, by method, except the listings of the catalog, which brokers repeat all the time."""
         self.faults: list[str] = []
         """The paths of those that did not get their answer."""
         self._server = _Server(self, urlsplit(upstream).netloc, host)
@@ -85,7 +88,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _answer(self) -> None:
         proxy = self.server.proxy
-        proxy.requests[self.command] += 1
+        if not ("list-type=" in self.path and "catalog" in self.path):
+            proxy.requests[self.command] += 1
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         if proxy.ignores_next_commit and self.command == "PUT" and "/wal/" in self.path:
             proxy.ignores_next_commit = False
@@ -103,6 +107,12 @@ class _Handler(BaseHTTPRequestHandler):
             proxy.faults.append(self.path)
             self._reply(503, [("Content-Type", "application/xml")], _SLOW_DOWN)
             return
+        if fault is Fault.NO_ROUTE:
+            self._reply(404, [], b"404 page not found")
+            return
+        if fault is Fault.MAINTENANCE:
+            self._reply(200, [], b"<html><body>Back soon</body></html>")
+            return
         try:
             status, headers, answer = self._pass_on(body)
         except (OSError, HTTPException):  # what is behind is away: so is this
@@ -111,6 +121,9 @@ class _Handler(BaseHTTPRequestHandler):
         if fault is Fault.CUT:
             proxy.faults.append(self.path)
             self.close_connection = True
+            return
+        if fault is Fault.NO_ERROR_BODY and status >= 400:
+            self._reply(status, [], b"")
             return
         self._reply(status, headers, answer)
 

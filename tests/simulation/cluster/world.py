@@ -24,6 +24,7 @@ _TIMEOUT_S = 5.0
 class World:
     """The stored keys and objects. Its methods work at once and without faults."""
 
+    identity: str = "0" * 16
     revision: int = 1
     values: dict[str, StoredValue] = field(default_factory=dict)
     objects: dict[str, bytes] = field(default_factory=dict)
@@ -69,7 +70,7 @@ class World:
         return self.revision
 
     def put(self, name: str, data: bytes) -> None:
-        if self._checksums.setdefault(name, hash(data)) != hash(data):
+        if name != "cluster" and self._checksums.setdefault(name, hash(data)) != hash(data):
             self.violations.append(f"{name} was written with other bytes")  # its caller may be gone by now
         if name in self.deleted:
             self.written_again.add(name)
@@ -121,6 +122,7 @@ class Link:
 
     def __init__(self, world: World, random: Random, faults: Faults) -> None:
         self.world = world
+        self.identity = world.identity
         self.random = random
         self.faults = faults
         self.is_store_cut_off = False

@@ -39,7 +39,9 @@ class Streams:
         self._store = store
         self._clock = clock
         self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self.coordinators = Coordinators(store, logs.topics, TABLE, self._load, router=logs.cluster.router)
+        self.coordinators = Coordinators(
+            store, logs.topics, TABLE, self._load, table_of=lambda table: table, router=logs.cluster.router
+        )
 
     async def _load(self, partition: TopicPartition) -> StreamTable:
         """Read the table, and finish what a crash interrupted."""
@@ -100,8 +102,13 @@ class Streams:
         return stream
 
     async def current(self, name: str) -> DurableStream | None:
-        """The stream with this name. One that has expired, or whose topic was dropped, is removed instead."""
+        """The stream with this name. One that has expired, or whose topic was dropped, is removed instead.
+
+        Raises: TableIncomplete: there is a topic of this name, which unreadable rows may have made a stream.
+        """
         stream = self.table.get(name)
+        if name in self.logs.topics.names() and (stream is None or self._topic_or_none(stream) is None):
+            self.table.check_complete()
         if stream is None or stream.row.deleted:
             return stream
         if self._topic_or_none(stream) is None or stream.is_expired(self.now_ms()):
@@ -144,8 +151,10 @@ class Streams:
         return 0 if topic is None else self.logs.epochs.epoch_of(offset - stream.row.base, topic, 0)
 
     def check_not_lost(self, stream: DurableStream, offset: int, epoch: int) -> None:
-        """Check that the stream still has what led to an offset in this epoch, unless that is 0. Raises: OffsetGone."""
-        end = self.logs.epochs.end_of(epoch, self.topic(stream), 0) if epoch else None
+        """Check that the stream still has what led to an offset in this epoch. Raises: OffsetGone."""
+        if epoch == 0 and self.logs.alone:  # there it means unknown, while a cluster begins in epoch 0
+            return
+        end = self.logs.epochs.end_of(epoch, self.topic(stream), 0)
         if end is not None and offset - stream.row.base > end.offset:
             raise OffsetGone("the stream has lost data before this offset, as in a restore; read it from -1 again")
 

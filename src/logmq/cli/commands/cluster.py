@@ -1,4 +1,4 @@
-"""`logmq cluster`: try a cluster on this machine, inspect one, drain a broker, clean up and check objects."""
+"""`logmq cluster`: try a cluster on this machine, and inspect, maintain, back up or recover one."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ from logmq.cli.options import PATH, OutputFormat, argument, format_option
 from logmq.cli.storage_options import cluster_option, objects_option
 from logmq.cli.terminal import print_table
 from logmq.errors import StartupError
+from logmq.limits import MIB
 
 if TYPE_CHECKING:
-    from logmq.storage.overview import Overview
+    from logmq.storage.overview import ClusterStatus, Overview
 
 _BROKER_COUNT = 3
 _WAIT_S = 30.0
@@ -168,21 +169,38 @@ def _free_ports(count: int) -> list[int]:
 @cluster_option
 @format_option
 def status(cluster: str, output: OutputFormat) -> None:
-    """Show the brokers, and the leader and progress of each lane.
+    """Show the brokers, the lanes, the cost of requests, and any problems.
 
-    The exit code is 1 if any lane has no leader.
+    The exit code is 1 if a lane has no leader, etcd is full, or a broker cannot use the object store.
     """
-    from logmq.storage.cluster.inspection import look, orphaned_lanes  # noqa: PLC0415 - an extra
+    from logmq.storage.cluster.status import status_of  # noqa: PLC0415 - an extra
 
-    found = asyncio.run(look(cluster))
+    found = asyncio.run(status_of(cluster))
     if output is OutputFormat.JSON:
         click.echo(json.dumps(found.as_dict()))
     else:
         _show(found)
-    orphaned = orphaned_lanes(found)
-    if orphaned:
-        click.echo(f"{orphaned} lanes have no leader: their partitions cannot be written or read", err=True)
+        _show_usage(found)
+    for line in [*found.warnings, *found.problems]:
+        click.echo(line, err=True)
+    if found.problems:
         raise SystemExit(ExitCode.REFUSED)
+
+
+def _show_usage(found: ClusterStatus) -> None:
+    """On standard error, like the summaries of other commands: scripts read the tables line by line."""
+    requests = found.requests
+    click.echo(err=True)
+    if requests.broker_count:
+        click.echo(
+            f"object store: {requests.puts_per_s:.1f} PUT/s, {requests.gets_per_s:.1f} GET/s,"
+            f" {requests.lists_per_s:.1f} LIST/s, or ${requests.dollars_per_month:,.0f} a month at S3's list prices",
+            err=True,
+        )
+    if silent := len(found.brokers) - requests.broker_count:
+        click.echo(f"object store: {silent} of {len(found.brokers)} brokers have not reported requests yet", err=True)
+    if found.etcd.used_bytes:
+        click.echo(f"etcd: {found.etcd.used_bytes / MIB:,.1f} MiB in use", err=True)
 
 
 def _show(found: Overview) -> None:
@@ -284,7 +302,53 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @cluster.command()
 @cluster_option
 @objects_option
-def verify(cluster: str, objects: str) -> None:
+@click.argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
+def backup(cluster: str, objects: str, target: str) -> None:
+    """Copy a cluster to another bucket or directory, while its brokers run.
+
+    TARGET must be empty or hold an earlier backup, which is then updated. Restore it with `logmq cluster recover`.
+    """
+    from logmq.storage.cluster.inspection import back_up  # noqa: PLC0415 - an extra
+
+    done = asyncio.run(back_up(cluster, objects, target))
+    for name in done.missing:
+        click.echo(f"{name} is missing in the cluster, and so in the backup; see logmq cluster verify")
+    click.echo(
+        f"backed up {done.object_count:,} objects, {done.copied_count:,} of them new ({done.copied_size:,} bytes)",
+        err=True,
+    )
+    if done.missing:
+        raise SystemExit(ExitCode.REFUSED)
+
+
+@cluster.command()
+@cluster_option
+@objects_option
+@click.option("--accept-loss", is_flag=True, help="Give up data that the object store lacks, and begin a new epoch.")
+def recover(cluster: str, objects: str, accept_loss: bool) -> None:
+    """Rebuild etcd from the cluster's object store, or from a backup.
+
+    It refuses while brokers use the objects. A backup becomes the cluster's object store.
+    """
+    from logmq.storage.cluster import inspection  # noqa: PLC0415 - an extra
+
+    click.echo("making sure that no broker uses these objects; this takes about 15 s", err=True)
+    done = asyncio.run(inspection.recover(cluster, objects, accepts_loss=accept_loss))
+    if done.loss is not None:
+        click.echo(f"a new epoch begins, since the newest data may be lost: {done.loss}", err=True)
+    click.echo(f"recovered {done.topic_count:,} topics; start the brokers with this --cluster and --objects", err=True)
+
+
+@cluster.command()
+@click.option(
+    "--cluster",
+    metavar="URL",
+    envvar="LOGMQ_CLUSTER",
+    show_envvar=True,
+    help="The cluster's etcd. Leave it out to check a backup, or a cluster whose etcd is lost.",
+)
+@objects_option
+def verify(cluster: str | None, objects: str) -> None:
     """Verify the checksums of all stored data.
 
     Reads every object that the lanes use; changes nothing.

@@ -11,6 +11,8 @@ In the key store, under the cluster's prefix:
     changes/<incarnation>     identifies that broker's last change of topics or entries, see meta.py
     secret                    32 random bytes that the brokers of the cluster share
     topics/<name>, counters, entries/<kind>/<key>    see meta.py
+    catalog/...               see catalog.py
+    recovering/<token>        the lock of a recovery, see restoring.py
 
 In the object store:
 
@@ -20,6 +22,7 @@ In the object store:
     packs/<incarnation>/<number>       bytes of many small logs, collected from many commits
     cluster                            the cluster that the objects belong to, see identity.py
     acknowledged/<incarnation>/<number>    what the keys must know, see acknowledged.py
+    catalog/...                        a copy of the metadata, see catalog.py
     probe/<name>                       exists for a moment, to test whether the store can be written
 
 An incarnation is one start of a broker. It numbers its objects, so no name is used twice. The objects of `wal/` and
@@ -55,6 +58,16 @@ from logmq.storage.engine import Appended, ProducerBatch
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import LogTransactions
 
+FORMAT = 3
+"""The version of these formats. It increases with each change that older brokers cannot read, see upgrade.py.
+
+1   one leader for all lanes, and all lanes in each checkpoint; also meant by a mark without a version
+2   a leader for each lane, whose checkpoints say what its lanes need
+3   the index of old records is in pages, outside the checkpoints
+"""
+OLDEST_FORMAT = 2
+"""The oldest that this version reads. It also writes it for as long as the cluster has brokers that know no other."""
+
 LANE_COUNT = 64
 """The number of lanes over which partitions are spread by their log ids; fixed for the life of a cluster."""
 FIRST_LANE = 0
@@ -72,6 +85,7 @@ DRAINS = "drains/"
 STOPPING = b"stopping"
 SUSPECTS = "suspects/"
 STALLED = "stalled/"
+HOLDS = "holds/"
 MOVED = "moved"
 LANES = "lanes/"
 SECRET = "secret"

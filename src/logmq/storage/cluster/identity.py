@@ -13,15 +13,8 @@ from __future__ import annotations
 
 import json
 
-from logmq.storage.cluster.formats import COUNTERS, LANES, decode_head
+from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
-
-FORMAT = 2
-"""The version of formats.py. It increases with each change that older brokers cannot read.
-
-1   one leader for all lanes, and all lanes in each checkpoint; also meant by a mark without a version
-2   a leader for each lane, whose checkpoints say what its lanes need
-"""
 
 _MARK = "cluster"
 _MARK_SIZE_MAX = 1024
@@ -48,10 +41,11 @@ async def check(keys: Keys, objects: Objects) -> bool:
         return False
     if ours == theirs:
         return True
-    if ours is None:
+    if ours is None or not await keys.under(LANES):  # `logmq user add` leaves an id in an empty etcd
         raise ForeignObjects(
-            f"the objects belong to cluster {theirs}, of which etcd knows nothing: choose another path,"
-            " or restore etcd from its snapshot"
+            f"the objects belong to cluster {theirs}, of which etcd knows nothing: check --cluster and --objects, and"
+            " give a new cluster a path of its own; if etcd was lost or this is a backup, run: logmq cluster recover"
+            " --cluster ... --objects ..."
         )
     raise ForeignObjects(f"the objects belong to cluster {theirs}, not to {ours}: give each cluster a path of its own")
 
@@ -60,6 +54,44 @@ async def claim(keys: Keys, objects: Objects) -> None:
     """Mark the location as this cluster's. The keys must hold its id. Raises: ForeignObjects, OutcomeUnknown."""
     if not await check(keys, objects):
         await objects.put(_MARK, json.dumps({"cluster_id": await _ours(keys), "format": FORMAT}).encode())
+
+
+async def raise_format(keys: Keys, objects: Objects) -> bool:
+    """Write this version's format into the mark, which keeps older brokers out; returns False if there is no mark.
+
+    Raises: ForeignObjects, ServiceTimeout.
+    """
+    if not await check(keys, objects):
+        return False
+    try:
+        mark = json.loads(await objects.get(_MARK, 0, _MARK_SIZE_MAX))
+    except ObjectMissing:
+        return False
+    if mark["format"] < FORMAT:
+        await objects.put(_MARK, json.dumps(mark | {"format": FORMAT}).encode())
+    return True
+
+
+async def check_marked(objects: Objects) -> None:
+    """Check that the location has a cluster that this version can read. Raises: ForeignObjects, ServiceTimeout."""
+    if await _theirs(objects) is None:
+        raise ForeignObjects("there is no cluster in this object store: check the bucket and path in --objects")
+
+
+async def check_recoverable(keys: Keys, objects: Objects) -> None:
+    """Check that the location has a cluster, and etcd no other one. Raises: ForeignObjects, ServiceTimeout."""
+    await check_marked(objects)
+    ours = await _ours(keys)
+    if ours != await _theirs(objects) and await keys.under(LANES):
+        raise ForeignObjects(f"etcd has another cluster ({ours}) under this name: choose another name in --cluster")
+
+
+async def copy_mark(source: Objects, target: Objects) -> None:
+    """Give a backup the mark of its cluster. Raises: ForeignObjects: it has that of another. ServiceTimeout."""
+    theirs = await _theirs(target)
+    if theirs not in {None, await _theirs(source)}:
+        raise ForeignObjects(f"the target is a backup of another cluster ({theirs}): choose another path")
+    await target.put(_MARK, await source.get(_MARK, 0, _MARK_SIZE_MAX))
 
 
 async def _ours(keys: Keys) -> str | None:
@@ -79,7 +111,7 @@ async def _theirs(objects: Objects) -> str | None:
         raise ForeignObjects(
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: run the newer LogMQ that began it"
         )
-    if format < FORMAT:
+    if format < OLDEST_FORMAT:
         raise ForeignObjects(
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: copy them into a data directory with the"
             " older LogMQ (logmq migrate to-local), and from there into a new cluster with this one"

@@ -93,10 +93,17 @@ class ClusterMembership:
         return self._view is not None and self._incarnation in self._view.drained
 
     @property
+    def is_upgraded(self) -> bool:
+        """See `Membership.is_upgraded`."""
+        return self._store.format_gate.is_open
+
+    @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:
             return "etcd does not answer"
+        if self._store.cluster_metrics.etcd_is_full:
+            return "etcd is full"
         return "the object store cannot be used" if self._store_watch.is_stalled else None
 
     def on_change(self, callback: Callable[[], None]) -> None:

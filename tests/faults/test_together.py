@@ -41,6 +41,7 @@ def test_a_cluster_survives_each_kind_of_fault(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.needs("etcd")
 def test_a_cluster_survives_the_loss_of_etcd_and_a_restore(tmp_path: Path) -> None:
     """G13: only the restore of a backup loses anything, and it fools no client."""
     with Etcd(tmp_path / "etcd") as etcd:

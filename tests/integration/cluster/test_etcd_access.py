@@ -41,6 +41,7 @@ def tls_etcd(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> 
         yield etcd
 
 
+@pytest.mark.needs("etcd")
 async def test_etcd_with_certificates(tls_etcd: Etcd, authority: Authority) -> None:
     """Both sides show one; the second host's name is checked as the first's is."""
     client = authority.sign("broker")
@@ -52,6 +53,7 @@ async def test_etcd_with_certificates(tls_etcd: Etcd, authority: Authority) -> N
         await keys.close()
 
 
+@pytest.mark.needs("etcd")
 async def test_certificates_that_are_not_accepted(tls_etcd: Etcd, authority: Authority, tmp_path: Path) -> None:
     """None at all, an authority that did not sign etcd's, and files that are not there: each is said."""
     other = Authority(tmp_path, "other")
@@ -71,6 +73,7 @@ async def test_certificates_that_are_not_accepted(tls_etcd: Etcd, authority: Aut
         await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls?cacert=x")
 
 
+@pytest.mark.needs("etcd")
 async def test_renewed_certificates_are_used_for_the_next_connection(tmp_path: Path) -> None:
     """All files are replaced, and etcd no longer accepts the old ones after its restart."""
     authority = Authority(tmp_path)
@@ -118,6 +121,7 @@ def guarded_etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
         yield etcd
 
 
+@pytest.mark.needs("etcd")
 def test_a_broker_logs_in_and_stays_logged_in(guarded_etcd: Etcd, tmp_path: Path) -> None:
     """A password with signs that addresses use; a token that etcd has forgotten is replaced, and nobody notices."""
     with Brokers(tmp_path, f"logmq:{QUOTED}@{guarded_etcd.address}") as brokers:
@@ -132,6 +136,7 @@ def test_a_broker_logs_in_and_stays_logged_in(guarded_etcd: Etcd, tmp_path: Path
         assert QUOTED not in broker.output.text
 
 
+@pytest.mark.needs("etcd")
 async def test_a_watch_is_logged_in_too(guarded_etcd: Etcd) -> None:
     """etcd accepts it with the user's token, and ends it at once with another."""
     keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/watched")
@@ -151,6 +156,7 @@ async def until_answered_again(keys: EtcdKeys) -> None:
         await until_answered(lambda: keys.get("a"))
 
 
+@pytest.mark.needs("etcd")
 async def test_a_login_that_fails_is_tried_again(guarded_etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restarted etcd has forgotten its tokens, and cannot give new ones while it elects a leader."""
     keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/again")
@@ -170,6 +176,7 @@ async def test_a_login_that_fails_is_tried_again(guarded_etcd: Etcd, monkeypatch
     await keys.close()
 
 
+@pytest.mark.needs("etcd")
 async def test_users_of_etcd_change(authority: Authority, tmp_path: Path) -> None:
     """JSON Web Tokens are refused from then on, so brokers get new ones."""
     key = authority.sign("tokens").key
@@ -195,6 +202,7 @@ async def test_users_of_etcd_change(authority: Authority, tmp_path: Path) -> Non
         ("nobody:nobody@", "grant its role the keys that begin with /logmq/"),
     ],
 )
+@pytest.mark.needs("etcd")
 def test_a_login_that_does_not_do_is_explained(guarded_etcd: Etcd, login: str, words: str) -> None:
     """With what to do, and without the password."""
     code, printed = logmq("cluster", "status", "--cluster", f"etcd://{login}{guarded_etcd.address}/x")
@@ -205,6 +213,7 @@ def test_a_login_that_does_not_do_is_explained(guarded_etcd: Etcd, login: str, w
     assert "Traceback" not in printed
 
 
+@pytest.mark.needs("etcd")
 async def test_an_expired_token_fails_no_call(guarded_etcd: Etcd) -> None:
     keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/expired")
     keys._nodes._set_token("forgotten.1")
@@ -213,6 +222,7 @@ async def test_an_expired_token_fails_no_call(guarded_etcd: Etcd) -> None:
     await keys.close()
 
 
+@pytest.mark.needs("etcd")
 async def test_authentication_is_turned_on_and_off_without_a_failed_call(tmp_path: Path) -> None:
     with Etcd(tmp_path, "--bcrypt-cost=4") as etcd:
         keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/x")
@@ -269,6 +279,7 @@ def await_readiness(port: int, status: int) -> str:
 
 
 @pytest.mark.parametrize("away_s", [0, pytest.param(8, marks=pytest.mark.long)])
+@pytest.mark.needs("etcd")
 def test_a_full_etcd(tmp_path: Path, away_s: float) -> None:
     """The leader stays and acknowledges nothing, and says what to do; so does one that starts. Then all goes on."""
     with (
@@ -332,6 +343,7 @@ async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: py
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
+@pytest.mark.needs("etcd")
 async def test_the_database_of_etcd_stays_flat(tmp_path: Path) -> None:
     """An hour of load at four commits a second changes the same few keys; with auto-compaction nothing grows.
 

@@ -21,6 +21,8 @@ from logmq.storage.cluster.lease import _ATTEMPTS, _RENEWALS
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import ServiceTimeout
 
+pytestmark = pytest.mark.needs("etcd")
+
 LEASE_S = Config().cluster_lease_ms / 1000
 
 

@@ -42,6 +42,7 @@ def replace_data(etcd: Etcd, tmp_path: Path, snapshot: Path | None = None) -> No
 
 
 @pytest.mark.parametrize("state", ["empty", "older"])
+@pytest.mark.needs("etcd")
 def test_nothing_that_was_acknowledged_is_lost(tmp_path: Path, state: str) -> None:
     """After the snapshot, topics are converted, extended, created, dropped and altered, and a user is deleted."""
     with Etcd(tmp_path / "etcd") as etcd, Brokers(tmp_path, etcd.address) as brokers:
@@ -87,6 +88,7 @@ def test_nothing_that_was_acknowledged_is_lost(tmp_path: Path, state: str) -> No
         assert answers(port, questions) == before
 
 
+@pytest.mark.needs("etcd")
 def test_clients_outlive_the_restore_of_a_backup(tmp_path: Path, seaweed: Seaweed) -> None:
     """A consumer that is ahead skips nothing, also after a later restart. An idempotent producer goes on."""
     seaweed.await_ready()
@@ -156,6 +158,7 @@ def test_offsets_and_schema_ids_after_an_accepted_loss(tmp_path: Path, etcd: Etc
         assert restarted(brokers).ask(b"COMMITTED g t") == [b"OFFSET 15"]
 
 
+@pytest.mark.needs("etcd")
 def test_a_cluster_can_be_recovered_from_its_first_upgraded_broker_on(
     tmp_path: Path,
     earlier: dict[str, str],  # noqa: F811

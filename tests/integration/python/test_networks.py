@@ -32,7 +32,6 @@ def network(broker: logmq.Broker) -> Iterator[Network]:
 
 
 @pytest.mark.parametrize("later", ["send", "send_many", "transaction", "signal handler"])
-@pytest.mark.needs("namespaces")
 def test_an_interrupted_send_does_not_land_after_a_later_one(network: Network, name: str, later: str) -> None:
     def interrupt() -> None:
         if later == "signal handler":
@@ -56,7 +55,6 @@ def test_an_interrupted_send_does_not_land_after_a_later_one(network: Network, n
 
 
 @pytest.mark.parametrize(("kind", "format"), [("Client", "plain"), ("AsyncClient", "batch")])
-@pytest.mark.needs("namespaces")
 def test_a_send_that_timed_out_does_not_land_after_a_later_one(
     broker: logmq.Broker, network: Network, name: str, kind: str, format: str
 ) -> None:
@@ -71,7 +69,6 @@ def test_a_send_that_timed_out_does_not_land_after_a_later_one(
     assert values(broker, name)[3:] == [b"new"]
 
 
-@pytest.mark.needs("namespaces")
 def test_sending_goes_on_after_the_last_epoch(network: Network, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logmq.api.sending.numbering._EPOCH_MAX", 0)
     with logmq.Client(network.address) as log:
@@ -85,7 +82,6 @@ def test_sending_goes_on_after_the_last_epoch(network: Network, name: str, monke
         assert [topic.send(b"new").offset for _ in range(2)] == [2, 3]
 
 
-@pytest.mark.needs("namespaces")
 def test_a_delayed_send_does_not_hold_up_other_threads(network: Network, name: str) -> None:
     """When it arrives at last, the broker no longer remembers that it has stored its repetition."""
     with logmq.Client(network.address) as log, ThreadPoolExecutor(1) as pool:
@@ -121,7 +117,6 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 
 @pytest.mark.parametrize("interval_s", [6, 60])
-@pytest.mark.needs("namespaces")
 def test_a_burst_after_rare_sends_uses_no_forgotten_connection(
     broker: logmq.Broker,
     name: str,
@@ -143,7 +138,6 @@ def test_a_burst_after_rare_sends_uses_no_forgotten_connection(
 
 
 @pytest.mark.parametrize(("kind", "job_s"), [("Client", 1), ("Client", 60), ("AsyncClient", 60)])
-@pytest.mark.needs("namespaces")
 def test_a_worker_uses_no_forgotten_connection(
     broker: logmq.Broker, name: str, clock: Clock, kind: str, job_s: int
 ) -> None:
@@ -165,7 +159,6 @@ async def test_overdue_background_work_waits_as_long_for_an_answer_as_at_first()
     assert retry.attempt_s == 10
 
 
-@pytest.mark.needs("namespaces")
 async def test_a_call_that_runs_out_of_time_does_not_close_the_shared_connection(network: Network) -> None:
     cluster = ClusterClient([Address("127.0.0.1", int(network.address.rpartition(":")[2]))], 30)
     request = {"topics": [], "create": False}
@@ -181,7 +174,6 @@ async def test_a_call_that_runs_out_of_time_does_not_close_the_shared_connection
 
 @pytest.mark.long
 @pytest.mark.parametrize("group", [None, "readers"])
-@pytest.mark.needs("namespaces")
 def test_a_client_with_a_subscription_recovers_from_an_outage_despite_slow_answers(group: str | None) -> None:
     with Broker() as broker, Network(broker.address) as network, logmq.Client(network.address, timeout=3) as log:
         topic = log.topic("t")

@@ -302,7 +302,7 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @cluster.command()
 @cluster_option
 @objects_option
-@click.argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
+@argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
 def backup(cluster: str, objects: str, target: str) -> None:
     """Copy a cluster to another bucket or directory, while its brokers run.
 

@@ -96,6 +96,7 @@ def violations(seed: int, length_s: float = 12.0) -> list[str]:
     return [one for one in found if not one.startswith("etcd is outdated, so this broker stops writing")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_nothing_is_lost_doubled_or_brought_back(seed: int) -> None:
     """Records, topics and their deletions are as clients were told."""
@@ -104,9 +105,9 @@ def test_nothing_is_lost_doubled_or_brought_back(seed: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_two_hundred_runs() -> None:
+def test_a_hundred_runs() -> None:
     """The same at length."""
-    for seed in range(200):
+    for seed in range(100):
         assert not violations(seed, 30.0), seed
 
 

@@ -25,6 +25,7 @@ from logmq.model import Format
 from logmq.storage.cluster.catalog import CATALOG, number_of
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.meta import ClusterMeta
+from logmq.storage.engine import specs_of
 
 
 def saved(world: World) -> dict[str, str]:
@@ -121,5 +122,25 @@ def test_an_append_costs_no_extra_request(monkeypatch: pytest.MonkeyPatch) -> No
         for _ in range(50):
             await a.put(T[0], b"x")
         assert next(requests) == 50
+
+    run(scenario())
+
+
+def test_a_slow_save_does_not_bring_back_a_replaced_setting() -> None:
+    """Another broker raises the retention while this one is still saving a short one."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        a.link.faults.store_delay_s = 0.4
+
+        async def shorten() -> None:
+            topic = await a.member.meta.alter_topic("t", {"retention.ms": 1})
+            await a.member.store.configure(specs_of(topic))
+
+        shortening = asyncio.ensure_future(shorten())
+        await asyncio.sleep(0.1)
+        await ClusterMeta(a.link, "other", {}, CONFIG, clock()).alter_topic("t", {"retention.ms": 10**9})
+        await shortening
+        assert a.member.store.partitions.find(T[0]).settings.retention_ms == 10**9
 
     run(scenario())

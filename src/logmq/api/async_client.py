@@ -453,7 +453,7 @@ class AsyncTopic(TopicHandle[T]):
             name=name,
             raise_errors=raise_errors,
         )
-        await TaskExecutor(handler, options, self._session).run()
+        await TaskExecutor(handler, options, self).run()
 
     def jobs(
         self,

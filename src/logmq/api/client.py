@@ -294,7 +294,7 @@ class Topic(TopicHandle[T]):
             name=name,
             raise_errors=raise_errors,
         )
-        ThreadExecutor(handler, options, self._runner).run()
+        ThreadExecutor(handler, options, self).run()
 
     def jobs(
         self,

@@ -11,7 +11,7 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from subprocess import PIPE
 from typing import TYPE_CHECKING, NamedTuple
@@ -89,17 +89,19 @@ class _Process(asyncio.SubprocessProtocol):
 class JobCommand:
     """Runs one command any number of times. Call `close` at the end. Raises: OSError."""
 
-    def __init__(self, command: Sequence[str], limit_s: float | None) -> None:
+    def __init__(self, command: Sequence[str]) -> None:
+        self.program = command[0]
         self._command = command
-        self._limit_s = limit_s
         self._guard = Guard()
 
     def close(self) -> None:
         """End the guard, which first stops any command that is still running."""
         self._guard.close()
 
-    async def run(self, data: bytes, environment: dict[str, str], stop: asyncio.Future[None]) -> Result:
-        """Run the command until it exits, its time is up, or `stop` is done. Raises: OSError: it cannot be started."""
+    async def run(
+        self, data: bytes, environment: dict[str, str], stop: asyncio.Future[None], on_start: Callable[[], None]
+    ) -> Result:
+        """Run the command until it exits or `stop` is done. Raises: OSError: it cannot be started."""
         with self._guard.watching() as announce:
             transport, process = await asyncio.get_running_loop().subprocess_exec(
                 _Process,
@@ -111,6 +113,7 @@ class JobCommand:
                 start_new_session=True,
                 preexec_fn=announce,
             )
+            on_start()
             return await self._supervise(transport, process, data, stop)
 
     async def _supervise(
@@ -121,7 +124,7 @@ class JobCommand:
         try:
             stdin.write(data)
             stdin.close()
-            await asyncio.wait([process.exited, stop], timeout=self._limit_s, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([process.exited, stop], return_when=asyncio.FIRST_COMPLETED)
             if was_stopped := not process.exited.done():
                 for pause_s in stopping([transport.get_pid()]):
                     await asyncio.sleep(pause_s)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from math import inf
 from typing import Any, TypeVar, cast
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
@@ -27,6 +27,8 @@ from msgspec.structs import replace
 
 import logmq
 from logmq.api.jobs.reasons import TRACEBACK_TITLE, awaited_frames, reason_text, with_traceback
+from logmq.api.work.options import WorkOptions
+from logmq.api.work.threads import ThreadExecutor
 from logmq.django.backend import TaskBackend
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.log_relay import logger
@@ -43,7 +45,7 @@ _CANCEL_CHECK_S = 0.1
 
 
 def run_job(
-    backend: TaskBackend, queue_name: str, worker_id: str, time_limit_s: float | None, job: logmq.Job[bytes]
+    backend: TaskBackend, queue_name: str, executor: ThreadExecutor, options: WorkOptions, job: logmq.Job[bytes]
 ) -> None:
     """Run the task in a job, unless it has already succeeded."""
     try:
@@ -55,7 +57,7 @@ def run_job(
     earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
     if earlier.status != "SUCCESSFUL":
         with _as_in_a_request():
-            _Attempt(backend, job, replace(earlier, call=call)).run(worker_id, time_limit_s)
+            _Attempt(backend, executor, job, replace(earlier, call=call)).run(options.plan.name, options.time_limit_s)
 
 
 def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
@@ -89,22 +91,25 @@ def _despite_outages(call: Callable[[], T]) -> T:
 
 
 class _Attempt:
-    """Ends either on the task's thread, or on a timer's thread when the time limit is reached."""
+    """Ends either on the task's thread, or on another one when the worker's time limit is reached."""
 
-    def __init__(self, backend: TaskBackend, job: logmq.Job[bytes], result: Result) -> None:
+    def __init__(self, backend: TaskBackend, executor: ThreadExecutor, job: logmq.Job[bytes], result: Result) -> None:
         self._backend = backend
+        self._executor = executor
         self._job = job
         self._result = result
         self._task: Task | None = None
         self._async_call: asyncio.Task[Any] | None = None
+        self._is_over = False
         self._ending = threading.Lock()
-        """Held by the thread that ends the attempt."""
+        """Guards `_is_over`. A timeout holds it until the job has its outcome, or the job could count as done."""
 
-    def run(self, worker_id: str, time_limit_s: float | None) -> None:
+    def run(self, worker_id: str, time_limit_s: float) -> None:
         try:
             self._start(worker_id)
-            with self._time_limit(time_limit_s):
-                value = self._call()
+            if time_limit_s != inf:
+                self._executor.on_timeout(self._job, partial(self._time_out, time_limit_s))
+            value = self._call()
         except KeyboardInterrupt:
             raise
         except BaseException as error:  # as in Django's own backend, SystemExit only fails the task
@@ -115,9 +120,12 @@ class _Attempt:
                 self._succeed(value)
 
     def _start(self, worker_id: str) -> None:
-        result, now = self._result, timezone.now()
-        result.status, result.finished_at = "RUNNING", None
-        result.started_at, result.last_attempted_at = result.started_at or now, now
+        now = timezone.now()
+        result = self._result
+        result.status = "RUNNING"
+        result.started_at = result.started_at or now
+        result.last_attempted_at = now
+        result.finished_at = None
         result.worker_ids.append(worker_id)
         self._task = self._backend._task_of(result.call)
         self._save(result)
@@ -129,7 +137,8 @@ class _Attempt:
         task_result = self._backend._task_result(self._result, self._task)
         task_started.send(type(self._backend), task_result=task_result)
         context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
-        args, kwargs = [*context, *task_result.args], task_result.kwargs
+        args = [*context, *task_result.args]
+        kwargs = task_result.kwargs
         if iscoroutinefunction(self._task.func):
             return normalize_json(async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs)))
         return normalize_json(self._task.call(*args, **kwargs))
@@ -138,7 +147,7 @@ class _Attempt:
         """Cancel the call at the time limit, or when its job is released: its event loop would delay the exit."""
 
         def cancel_if_over() -> None:
-            if self._ending.locked() or self._is_given_up:
+            if self._is_over or self._executor.has_given_up(self._job):
                 task.cancel()
             else:
                 task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
@@ -147,28 +156,13 @@ class _Attempt:
         task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
         return await call()
 
-    @property
-    def _is_given_up(self) -> bool:
-        """Whether the worker has released or retried the job, so that another attempt may be running."""
-        return bool(self._job._hold.given_up_because)
-
-    @contextmanager
-    def _time_limit(self, limit_s: float | None) -> Iterator[None]:
-        if limit_s is None:
-            yield
-            return
-        timer = threading.Timer(limit_s, self._time_out, (limit_s, threading.get_ident()))
-        timer.start()
-        try:
-            yield
-        finally:
-            timer.cancel()
-            timer.join()  # if the handler returned first, its job would count as done
-
     def _may_end(self) -> bool:
-        if not (is_first := self._ending.acquire(blocking=False)):
+        with self._ending:
+            has_timed_out = self._is_over
+            self._is_over = True
+        if has_timed_out:
             _log.warning("task %s ended after its time limit, so its outcome is ignored", self._result.call.id)
-        return is_first
+        return not has_timed_out
 
     def _succeed(self, value: Any) -> None:
         result = replace(self._result, status="SUCCESSFUL", finished_at=timezone.now(), return_value=value)
@@ -187,12 +181,17 @@ class _Attempt:
 
     def _fail(self, failure: Failure, reason: str) -> None:
         """Call this while the exception is being handled: Django logs it from its signal."""
-        if self._is_given_up:
+        if self._executor.has_given_up(self._job):
             return
-        job, result = self._job, self._result
+        job = self._job
+        result = self._result
         is_last = job.attempt >= min(self._backend._options.attempts_max, job.max_attempts)
         result.errors = [*result.errors, failure][-_ERRORS_MAX:]
-        result.status, result.finished_at = ("FAILED", timezone.now()) if is_last else ("READY", None)
+        if is_last:
+            result.status = "FAILED"
+            result.finished_at = timezone.now()
+        else:
+            result.status = "READY"
         try:
             self._save(result)
         except logmq.MessageTooLarge:
@@ -204,10 +203,15 @@ class _Attempt:
             job.retry(reason=reason, wait=False)
             _log.warning("task %s failed in attempt %d and is retried", result.call.id, job.attempt, exc_info=True)
 
-    def _time_out(self, limit_s: float, thread: int) -> None:
-        frames = self._frames(thread)
-        if not self._ending.acquire(blocking=False):
-            return
+    def _time_out(self, limit_s: float, frames: list[str]) -> None:
+        if self._async_call is not None:  # the task's thread only waits for it
+            frames = awaited_frames(self._async_call)
+        with self._ending:
+            if not self._is_over:
+                self._is_over = True
+                self._fail_with_timeout(limit_s, frames)
+
+    def _fail_with_timeout(self, limit_s: float, frames: list[str]) -> None:
         message = f"the task exceeded the time limit of {limit_s:g} s"
         entries = [TRACEBACK_TITLE, *frames, f"TimeoutError: {message}\n"]
         try:
@@ -218,13 +222,6 @@ class _Attempt:
                 self._fail(failure, with_traceback(f"TimeoutError: {message}", entries))
         finally:
             connections.close_all()  # those that receivers have opened on this thread
-
-    def _frames(self, thread: int) -> list[str]:
-        """Where the task is now."""
-        if self._async_call is not None:
-            return awaited_frames(self._async_call)
-        frame = sys._current_frames().get(thread)
-        return traceback.format_stack(frame) if frame else []
 
     def _save(self, result: Result) -> None:
         _despite_outages(partial(self._backend._store.save, result))

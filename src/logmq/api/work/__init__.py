@@ -1,8 +1,10 @@
-"""`Topic.work` and `AsyncTopic.work`: a worker that calls a handler for several jobs at once.
+"""The worker behind `Topic.work`, `AsyncTopic.work`, `logmq work` and Django's `logmq_worker`.
 
 options.py       checks the arguments
 dispatcher.py    takes jobs for the free slots, enforces time limits, and stops gracefully
-threads.py       calls a function on threads
-tasks.py         calls a coroutine function in tasks
+threads.py       the executor that calls a function on threads
+tasks.py         the executor that calls a coroutine function in tasks
 signals.py       SIGTERM and Ctrl-C
+
+The executor that runs commands is in `cli/commands/work.py`.
 """

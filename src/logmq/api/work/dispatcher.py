@@ -7,9 +7,10 @@ requests also take the next jobs. Otherwise one long poll waits for all free slo
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Protocol
 
 from logmq.api.jobs.handles import WorkerHandle, log_failure
 from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
@@ -30,17 +31,33 @@ _BUSY_POLL_S = 3600.0
 """The wait of a worker with a `timeout` while jobs are running. It is finite so that an outage raises TimedOut."""
 
 
-class Executor(Protocol):
-    """Calls the handler, on threads or in tasks. The dispatcher uses it on the event loop."""
+class Executor(ABC):
+    """Runs jobs. The dispatcher calls it on the event loop. The defaults suit jobs that cannot be stopped."""
 
+    handles_outages = False
+    """Whether each job waits for the answer to its own outcome. An outage then only ends a worker that is idle."""
+
+    @abstractmethod
     def start(self, hold: Hold) -> None:
-        """Call the handler for a job. Then call the dispatcher's `decide`, and on its loop `finish`."""
+        """Start a job and its time limit. When it has ended and has an outcome, call the dispatcher's `finish`."""
+
+    def time_out(self, hold: Hold) -> float:
+        """A job has reached the time limit. Returns the seconds that it has left to finish before it is abandoned."""
+        return 0
 
     def stack(self, hold: Hold) -> list[str]:
-        """The formatted frames in which the handler of this job is now."""
+        """The formatted frames in which a job is now."""
+        return []
 
-    def cancel(self, hold: Hold) -> None:
-        """Make the handler of this job stop, if that is possible."""
+    def cancel(self, hold: Hold) -> None:  # noqa: B027
+        """Ask an abandoned job to end."""
+
+    async def stop_jobs(self) -> None:  # noqa: B027
+        """Stop and finish the running jobs after the grace period. Those that are left are abandoned."""
+
+    def announce_stop(self, running_count: int) -> None:
+        """Tell the user why the first signal does not end the worker at once."""
+        _log.warning("stopping: waiting for running jobs (%d); press Ctrl-C again to stop now", running_count)
 
 
 class Dispatcher:
@@ -61,6 +78,7 @@ class Dispatcher:
         """The slots that are reserved for the pending long poll."""
         self._is_poll_untimed = False
         """Whether that poll has to start again with the `timeout` once the last job has ended."""
+        self._started_count = 0
         self._was_stop_set = False
         self._interrupt_count = 0
         self._may_poll = Changes()
@@ -71,12 +89,18 @@ class Dispatcher:
         """How many calls of the handler are under way."""
         return len(self._running) + len(self._abandoned)
 
+    @property
+    def is_aborted(self) -> bool:
+        """Whether a second signal has ended the grace period."""
+        return self._interrupt_count > 1
+
     async def run(self) -> None:
         """Work until there is a reason to stop, and let the running jobs finish. Cancelling releases them at once."""
-        self._worker.capacity, self._worker.on_change = self._free_count, self._advance
+        self._worker.capacity = self._free_count
+        self._worker.on_change = self._advance
         polling = asyncio.create_task(self._poll())
         try:
-            while not (polling.done() or self._is_stopping()):
+            while not (polling.done() or self.is_stopping()):
                 await self._may_end.wait(_STOP_CHECK_S)
             self._worker.stop_soon()
             await self._drain()
@@ -85,7 +109,7 @@ class Dispatcher:
             for hold in list(self._running):
                 self._abandon(hold, Outcome.RETURN, "", "its worker has stopped")
             try:
-                await self._worker.close(is_hurried=True)
+                await self._worker.close(is_hurried=not self._executor.handles_outages)
             finally:
                 polling.cancel()
 
@@ -97,41 +121,59 @@ class Dispatcher:
 
     # -- taking ------------------------------------------------------------------------------------------------------
 
-    def _is_stopping(self) -> bool:
-        if (stop := self._options.stop) is not None and stop.is_set():
-            self._was_stop_set = True
+    def is_stopping(self) -> bool:
+        """Whether the worker has a reason to stop, and so starts no more jobs."""
+        stop = self._options.stop
+        if stop is not None and stop.is_set():
+            self._was_stop_set = True  # the program may clear the event again
+        if self._started_count == self._options.count_max and not self._running:
+            return True
         return self._was_stop_set or self._interrupt_count > 0 or self.error is not None or self._worker.is_stopped
 
     def _free_count(self) -> int:
-        """Abandoned calls give up their slots, but only `concurrency` of them, so that they cannot pile up."""
-        concurrency = self._options.concurrency
-        free_count = min(concurrency - len(self._running), 2 * concurrency - self.call_count) - self._polled_count
-        return 0 if self._is_stopping() else free_count
+        """How many more jobs to ask for."""
+        if self.is_stopping():
+            return 0
+        options = self._options
+        count = options.concurrency - len(self._running)
+        # Abandoned calls give up their slots, but only `concurrency` of them, so that they cannot pile up.
+        count = min(count, 2 * options.concurrency - self.call_count)
+        if options.count_max is not None:
+            count = min(count, options.count_max - self._started_count)
+        return count - self._polled_count
 
     def _is_poll_due(self) -> bool:
         return not self._polled_count and self._worker.is_idle and self._free_count() > 0
 
     async def _poll(self) -> None:
         """Wait for jobs whenever slots are free and no acknowledgement will fill them. Returns after `timeout`."""
-        worker, idle_s = self._worker, self._options.idle_s
+        worker = self._worker
+        idle_s = self._options.idle_s
         try:
             while True:
                 await self._wait_until_poll_is_due()
                 is_timed = idle_s is not None and not self._running
                 self._is_poll_untimed = idle_s is not None and not is_timed
                 self._polled_count = max(1, self._free_count())  # another thread may have set `stop` just now
-                wait_s = _BUSY_POLL_S if self._is_poll_untimed else idle_s
-                holds = await worker.take(worker.plan.topics, self._polled_count, wait_s)
-                self._polled_count, self._is_poll_untimed = 0, False
+                holds = await worker.take(worker.plan.topics, self._polled_count, self._poll_s())
+                self._polled_count = 0
+                self._is_poll_untimed = False
                 if is_timed and not holds:
                     return
                 worker.stock.extend(holds)
                 self._advance()
         except Exception as error:
             self._is_poll_untimed = False
-            self._fail(error)
+            self.fail(error)
         finally:
             self._may_end.notify()
+
+    def _poll_s(self) -> float | None:
+        if not self._is_poll_untimed:
+            return self._options.idle_s
+        if self._executor.handles_outages:
+            return None
+        return _BUSY_POLL_S
 
     async def _wait_until_poll_is_due(self) -> None:
         """Raises: TimedOut, if the worker has a `timeout` and its outcomes do not reach the broker."""
@@ -139,11 +181,12 @@ class Dispatcher:
             await self._may_poll.until(self._is_poll_due)
         while not self._is_poll_due():
             await self._may_poll.wait(_OUTAGE_CHECK_S)
-            await self._worker.flush()
+            if not (self._executor.handles_outages and self._running):
+                await self._worker.flush()
 
     def _advance(self) -> None:
         """Start the jobs that have arrived, and wake the task that can go on."""
-        if self._is_stopping():  # `stop_soon` gives the stock back
+        if self.is_stopping():  # `stop_soon` gives the stock back
             self._may_end.notify()
             return
         while (hold := self._worker.next_in_stock()) is not None:
@@ -157,10 +200,20 @@ class Dispatcher:
     # -- running -----------------------------------------------------------------------------------------------------
 
     def _start(self, hold: Hold) -> None:
-        limit_s = self._options.time_limit_s
-        timer = None if limit_s == inf else asyncio.get_running_loop().call_later(limit_s, self._time_out, hold)
-        self._running[hold] = timer
+        self._started_count += 1
+        self._running[hold] = None
         self._executor.start(hold)
+
+    def start_time_limit(self, hold: Hold) -> None:
+        """Count a job's time from now. The executor chooses the moment, so that its preparations need not count."""
+        self._set_timer(hold, self._options.time_limit_s, self._time_out)
+
+    def _set_timer(self, hold: Hold, delay_s: float, on_expiry: Callable[[Hold], None]) -> None:
+        if delay_s == inf or hold not in self._running:
+            return
+        if (timer := self._running[hold]) is not None:
+            timer.cancel()
+        self._running[hold] = asyncio.get_running_loop().call_later(delay_s, on_expiry, hold)
 
     def decide(self, hold: Hold, error: BaseException | None) -> None:
         """Set the outcome of a job whose handler has returned or raised, unless it has one. For any thread."""
@@ -174,11 +227,13 @@ class Dispatcher:
             hold.decide(Outcome.DONE)
         elif isinstance(error, WrongHandler | KeyboardInterrupt):
             hold.decide(Outcome.RETURN)
-            self._fail(error)
+            self.fail(error)
         else:
             hold.decide(Outcome.RETRY, None, reason_text(error))
             is_ordinary = isinstance(error, Exception | asyncio.CancelledError)
-            if (is_ordinary and not self._options.raise_errors) or not self._fail(error):
+            stops_worker = self._options.raise_errors or not is_ordinary
+            will_be_raised = stops_worker and self.fail(error)
+            if not will_be_raised:
                 log_failure(hold, error)
 
     def finish(self, hold: Hold) -> None:
@@ -189,7 +244,7 @@ class Dispatcher:
         self._abandoned.discard(hold)
         self._advance()
 
-    def _fail(self, error: BaseException) -> bool:
+    def fail(self, error: BaseException) -> bool:
         """Stop gracefully, and then raise `error`. False if there is an earlier one."""
         if self.error is None:
             self.error = error
@@ -200,13 +255,19 @@ class Dispatcher:
             timer.cancel()
 
     def _time_out(self, hold: Hold) -> None:
+        if left_s := self._executor.time_out(hold):
+            self._set_timer(hold, left_s, self._abandon_overdue)
+        else:
+            self._abandon_overdue(hold)
+
+    def _abandon_overdue(self, hold: Hold) -> None:
         why = f"exceeded the time limit of {self._options.time_limit_s:g} s"
         reason = with_traceback(f"TimeoutError: the job {why}", [TRACEBACK_TITLE, *self._executor.stack(hold)])
         self._abandon(hold, Outcome.RETRY, reason, f"it had {why}")
         if hold.given_up_because:
             _log.error("%s failed in attempt %d of %d\n%s", hold, hold.attempt, hold.attempts_max, reason)
             if self._options.raise_errors:
-                self._fail(TimeoutError(f"{hold} {why}"))
+                self.fail(TimeoutError(f"{hold} {why}"))
         if len(self._abandoned) == 2 * self._options.concurrency:
             _log.error("%d jobs are stuck past their time limit; no job starts until one ends", len(self._abandoned))
         self._advance()
@@ -225,13 +286,17 @@ class Dispatcher:
         now_s = asyncio.get_running_loop().time
         deadline_s = now_s() + self._options.grace_period_s
         if self._running and self._interrupt_count == 1:
-            _log.warning("stopping: waiting for running jobs (%d); press Ctrl-C again to stop now", len(self._running))
-        while self._is_busy() and self._interrupt_count < 2 and now_s() < deadline_s:
+            self._executor.announce_stop(len(self._running))
+        while self._is_busy() and not self.is_aborted and now_s() < deadline_s:
             await self._may_end.wait(min(deadline_s - now_s(), _STOP_CHECK_S))
+
+        await self._executor.stop_jobs()
         if self._is_busy() and self._running:
             _log.warning("stopping: releasing the jobs that have not finished (%d)", len(self._running))
 
     def _is_busy(self) -> bool:
         """A job that was given up because the client was closed is not worth waiting for."""
-        expects_answers = self._worker.has_pending and not isinstance(self.error, TimedOut)
-        return expects_answers or any(not hold.given_up_because for hold in self._running)
+        if any(not hold.given_up_because for hold in self._running):
+            return True
+        expects_answers = not (self._executor.handles_outages or isinstance(self.error, TimedOut))
+        return expects_answers and self._worker.has_pending

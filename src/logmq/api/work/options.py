@@ -26,6 +26,8 @@ class WorkOptions(NamedTuple):
     stop: StopEvent | None
     idle_s: float | None
     raise_errors: bool
+    count_max: int | None = None
+    """The worker ends after this many jobs."""
 
 
 def work_options(
@@ -99,7 +101,9 @@ def _check_parameters(handler: Callable[..., object]) -> None:
 def _function_of(handler: Callable[..., object]) -> Callable[..., object]:
     while isinstance(handler, partial):
         handler = handler.func
-    return handler if inspect.isroutine(handler) or inspect.iscoroutinefunction(handler) else type(handler).__call__
+    if inspect.isroutine(handler) or inspect.iscoroutinefunction(handler):
+        return handler
+    return type(handler).__call__
 
 
 def _may_return_awaitable(function: Callable[..., object]) -> bool:

@@ -6,18 +6,20 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.reasons import awaited_frames
 from logmq.api.jobs.worker import Hold
-from logmq.api.session.session import ClientSession
-from logmq.api.work.dispatcher import Dispatcher
+from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
+
+if TYPE_CHECKING:
+    from logmq.api.async_client import AsyncTopic
 
 _log = logger("logmq.jobs")
 
@@ -25,19 +27,21 @@ _CLEAN_UP_S = 1.0
 """How long `work` waits at its end for the tasks that it has cancelled. One may ignore that, and never end."""
 
 
-class TaskExecutor:
+def task_handle(topic: AsyncTopic[Any], options: WorkOptions) -> TaskHandle:
+    """A new worker of the topic's client, for an executor on the running event loop."""
+    return TaskHandle(options.plan, topic._session, raise_errors=options.raise_errors)
+
+
+class TaskExecutor(Executor):
     """One call of `AsyncTopic.work`. Not thread-safe."""
 
     def __init__(
-        self,
-        handler: Callable[[AsyncJob[Any]], Awaitable[object]],
-        options: WorkOptions,
-        session: Callable[[], ClientSession],
+        self, handler: Callable[[AsyncJob[Any]], Awaitable[object]], options: WorkOptions, topic: AsyncTopic[Any]
     ) -> None:
         check_handler(handler, is_async_wanted=True)
         self._handler = handler
         self._codecs = options.codecs
-        self._handle = TaskHandle(options.plan, session, raise_errors=options.raise_errors)
+        self._handle = task_handle(topic, options)
         self._dispatcher = Dispatcher(self._handle, options, self)
         self._caller = asyncio.current_task()
         self._tasks: dict[Hold, asyncio.Task[None]] = {}
@@ -57,6 +61,7 @@ class TaskExecutor:
 
     def start(self, hold: Hold) -> None:
         """Call the handler in a new task."""
+        self._dispatcher.start_time_limit(hold)
         task = self._tasks[hold] = asyncio.create_task(self._call(hold))
         task.add_done_callback(partial(self._on_done, hold))
 
@@ -70,8 +75,10 @@ class TaskExecutor:
 
     async def _call(self, hold: Hold) -> None:
         try:
-            if (job := self._handle.job(AsyncJob, hold, self._codecs[hold.topic])) is not None:
-                if not inspect.isawaitable(result := self._handler(job)):
+            job = self._handle.job(AsyncJob, hold, self._codecs[hold.topic])
+            if job is not None:
+                result = self._handler(job)
+                if not inspect.isawaitable(result):
                     raise wrong_handler(self._handler, is_async_wanted=True)
                 await result
         except GeneratorExit:  # the event loop has gone

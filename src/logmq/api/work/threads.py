@@ -16,31 +16,35 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from types import FrameType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.blocking import Job, ThreadHandle
 from logmq.api.jobs.worker import Hold
-from logmq.api.session.runner import SessionThread
 from logmq.api.tasks import Changes
-from logmq.api.work.dispatcher import Dispatcher
+from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
+
+if TYPE_CHECKING:
+    from logmq.api.client import Topic
 
 _IDLE_CHECK_S = 30.0
 """How often an idle thread checks for the end, in case the event loop has ended without waking it."""
 
 
-class ThreadExecutor:
-    """One call of `Topic.work`."""
+class ThreadExecutor(Executor):
+    """One call of `Topic.work`. It uses the client of `topic`, and works on all topics in `options`."""
 
     def __init__(
-        self, handler: Callable[[Job[Any]], object], options: WorkOptions, runner: Callable[[], SessionThread]
+        self, handler: Callable[[Job[Any]], object], options: WorkOptions, topic: Topic[Any], clean_up_s: float = 0
     ) -> None:
+        """A job is abandoned `clean_up_s` after its time limit, which gives its timeout handler time to run."""
         check_handler(handler, is_async_wanted=False)
         self._handler = handler
+        self._clean_up_s = clean_up_s
         self._codecs = options.codecs
-        self._handle = ThreadHandle(options.plan, runner, raise_errors=options.raise_errors)
+        self._handle = ThreadHandle(options.plan, topic._runner, raise_errors=options.raise_errors)
         self._runner = self._handle.runner
         self._dispatcher = Dispatcher(self._handle, options, self)
         self._dispatching: asyncio.Task[None] | None = None
@@ -53,6 +57,9 @@ class ThreadExecutor:
         """For each idle thread, the function that gives it a job, or None to end it."""
         self._callers: dict[Hold, tuple[int, FrameType]] = {}
         """For each running job, its thread and the frame that has called the handler."""
+        self._timeout_handlers: dict[Hold, Callable[[list[str]], None]] = {}
+        self._timeout_calls: deque[Callable[[], None]] = deque()
+        """The calls of those handlers that wait for a thread."""
 
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
@@ -74,22 +81,25 @@ class ThreadExecutor:
 
     def _start_threads(self) -> None:
         with suppress(ClientClosed):
-            while wanted_count := self._runner.call(self._wait_for_shortage()):
+            while (wanted_count := self._runner.call(self._wait_for_shortage())) is not None:
                 while self._thread_count < wanted_count:
                     threading.Thread(target=self._serve, name=f"job-{self._thread_count}", daemon=True).start()
                     self._thread_count += 1
+                while self._timeout_calls:
+                    threading.Thread(target=self._timeout_calls.popleft(), name="job-timeout", daemon=True).start()
 
     # -- the event loop ----------------------------------------------------------------------------------------------
 
-    async def _wait_for_shortage(self) -> int:
-        """The number of threads that are needed, once there are too few; 0 at the end."""
+    async def _wait_for_shortage(self) -> int | None:
+        """The number of threads that are needed, once there are too few; None at the end."""
         if self._dispatching is None:
             self._dispatching = asyncio.create_task(self._dispatcher.run())
             self._dispatching.add_done_callback(self._end)
-        await self._changes.until(lambda: self._is_over or self._dispatcher.call_count > self._thread_count)
+        while not (self._is_over or self._timeout_calls or self._dispatcher.call_count > self._thread_count):
+            await self._changes.wait()
         if self._is_over:
             self._dispatching.result()
-            return 0
+            return None
         return self._dispatcher.call_count
 
     def _end(self, _: object) -> None:
@@ -100,6 +110,7 @@ class ThreadExecutor:
 
     def start(self, hold: Hold) -> None:
         """Give a job to an idle thread, or to the next one that is started."""
+        self._dispatcher.start_time_limit(hold)
         if self._idle:
             self._idle.pop()(hold)
         else:
@@ -109,12 +120,19 @@ class ThreadExecutor:
     def stack(self, hold: Hold) -> list[str]:
         """The frames of the job's thread. There are none for a greenlet."""
         thread, caller = self._callers.get(hold, (0, None))
-        frames = list(traceback.walk_stack(top)) if (top := sys._current_frames().get(thread)) is not None else []
+        top = sys._current_frames().get(thread)
+        if top is None:
+            return []
+        frames = list(traceback.walk_stack(top))
         depth = next((depth for depth, (frame, _) in enumerate(frames) if frame is caller), 0)
         return traceback.StackSummary.extract(reversed(frames[:depth])).format()
 
-    def cancel(self, hold: Hold) -> None:
-        """Do nothing, since Python has no safe way to stop a thread."""
+    def time_out(self, hold: Hold) -> float:
+        """Call the job's timeout handler, if it has one. Python has no safe way to stop a thread."""
+        if handler := self._timeout_handlers.get(hold):
+            self._timeout_calls.append(partial(handler, self.stack(hold)))
+            self._changes.notify()
+        return self._clean_up_s
 
     def _on_idle(self, give: Callable[[Hold | None], None], finished: Hold | None) -> None:
         if self._is_over:
@@ -124,9 +142,23 @@ class ThreadExecutor:
         else:
             self._idle.append(give)
         if finished is not None:
+            self._timeout_handlers.pop(finished, None)
             self._dispatcher.finish(finished)
 
     # -- the threads of the jobs -------------------------------------------------------------------------------------
+
+    def on_timeout(self, job: Job[Any], handler: Callable[[list[str]], None]) -> None:
+        """Restart a job's time limit. If it is reached, call `handler` with the job's stack on another thread."""
+
+        def register() -> None:
+            self._timeout_handlers[job._hold] = handler
+            self._dispatcher.start_time_limit(job._hold)
+
+        self._runner.call_soon(register)
+
+    def has_given_up(self, job: Job[Any]) -> bool:
+        """Whether the worker has released or retried a running job, so that another attempt may have started."""
+        return bool(job._hold.given_up_because)
 
     def _serve(self) -> None:
         hold = None

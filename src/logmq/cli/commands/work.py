@@ -8,16 +8,21 @@ import shutil
 import signal
 import sys
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any
 
 import click
 
 from logmq.api.arguments.settings import TIMEOUT_S
-from logmq.api.async_client import AsyncClient
-from logmq.api.jobs.asynchronous import AsyncJob, AsyncWorker
-from logmq.api.tasks import Changes, Tasks
+from logmq.api.async_client import AsyncClient, AsyncTopic
+from logmq.api.jobs.asynchronous import AsyncJob
+from logmq.api.jobs.worker import Hold
+from logmq.api.tasks import Tasks
+from logmq.api.work.dispatcher import Dispatcher, Executor
+from logmq.api.work.options import WorkOptions, work_options
+from logmq.api.work.tasks import task_handle
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
 from logmq.cli.job_command import JobCommand, Result, environment_of
@@ -26,8 +31,10 @@ from logmq.cli.standard_output import is_output_closed
 from logmq.cli.terminal import visible_text
 from logmq.client.address import Address
 from logmq.client.errors import TimedOut
-from logmq.errors import JobFinished, LockLost, LogMQError, StartupError, UnknownJob
+from logmq.clock import monotonic
+from logmq.errors import JobFinished, LockLost, StartupError, UnknownJob
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS
+from logmq.wire.jobs import Outcome
 
 REJECT_CODE = 65
 """EX_DATAERR of sysexits.h: the input is wrong, so another attempt would not help."""
@@ -35,19 +42,6 @@ _NOT_RUNNABLE_CODES = (126, 127)
 """With these, shells and `env` report a program that is not executable or does not exist."""
 _CONCURRENCY_MAX = 1_000
 _WATCH_INTERVAL_S = 0.2
-
-
-@dataclass(frozen=True, slots=True)
-class WorkOptions:
-    """What to run, and for how long."""
-
-    group: str
-    command: tuple[str, ...]
-    concurrency: int
-    count: int | None
-    idle_s: float | None
-    limit_s: float | None
-    quiet: bool
 
 
 @click.command(context_settings={"show_default": False})
@@ -111,15 +105,22 @@ def work(
     _check_program(command[0])
     if lock_ms is not None and lock_ms > JOB_LOCK_MAX_MS:
         raise click.UsageError("--lock-time can be 7d at most; locks are renewed, so long jobs do not need a long one")
-    options = WorkOptions(group, command, concurrency, count, _seconds(idle_ms), _seconds(limit_ms), quiet)
 
     async def serve() -> ExitCode:
-        async with (
-            AsyncClient(server, timeout=TIMEOUT_S) as log,
-            log.worker(group, [topic], lock_time=_seconds(lock_ms), name=name) as worker,
-        ):
-            with closing(JobCommand(command, options.limit_s)) as job_command:
-                return await CommandWorker(worker, job_command, options).run(topic)
+        async with AsyncClient(server, timeout=TIMEOUT_S) as log:
+            jobs = log.topic(topic)
+            options = work_options(
+                [jobs],
+                group,
+                concurrency=concurrency,
+                time_limit=_seconds(limit_ms),
+                grace_period=None,
+                timeout=_seconds(idle_ms),
+                lock_time=_seconds(lock_ms),
+                name=name,
+            )._replace(count_max=count)
+            with closing(JobCommand(command)) as job_command:
+                return await CommandExecutor(job_command, options, jobs, quiet=quiet).run()
 
     raise SystemExit(asyncio.run(serve()))
 
@@ -144,139 +145,125 @@ def _check_program(program: str) -> None:
     raise click.UsageError(f"cannot run {program!r}: {hint}")
 
 
-class CommandWorker:
-    """Takes a job whenever one of its slots is free, until it is told to stop."""
+class CommandExecutor(Executor):
+    """Runs a command for each job. It keeps the job until the command has ended, so that attempts do not overlap."""
 
-    def __init__(self, worker: AsyncWorker, command: JobCommand, options: WorkOptions) -> None:
-        self._worker = worker
+    handles_outages = True
+
+    def __init__(self, command: JobCommand, options: WorkOptions, topic: AsyncTopic[bytes], *, quiet: bool) -> None:
         self._command = command
         self._options = options
-        self._loop = asyncio.get_running_loop()
+        self._quiet = quiet
+        self._handle = task_handle(topic, options)
+        self._dispatcher = Dispatcher(self._handle, options, self)
         self._tasks = Tasks()
-        self._changes = Changes()
-        self._running: dict[AsyncJob[Any], asyncio.Future[None]] = {}
+        self._stops: dict[Hold, asyncio.Future[None]] = {}
         """For each running job, the future that stops its command."""
-        self._taken_count = 0
-        self._busy_until_s = self._loop.time()
-        self._is_stopping = self._is_taking = self._is_aborted = False
-        self._failure: Exception | None = None
 
-    async def run(self, topic: str) -> ExitCode:
-        """Work until there is a reason to stop, and wait for the running commands. Raises: LogMQError."""
+    async def run(self) -> ExitCode:
+        """Work until the dispatcher ends. Raises: LogMQError, BrokenPipeError."""
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
-                self._loop.add_signal_handler(number, self._on_signal)
-        self._report(f"taking jobs from {topic} for group {self._options.group}")
+                asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
+        plan = self._options.plan
+        self._report(f"taking jobs from {plan.topics[0]} for group {plan.group}")
         watching = asyncio.create_task(self._watch())
-        try:
-            await self._take_all()
-        except LogMQError as error:
-            self._stop(error)
-        await self._tasks.wait()
+        await self._dispatcher.run()
         watching.cancel()
-        if self._failure is not None:
-            raise self._failure
-        return ExitCode.INTERRUPTED if self._is_aborted else ExitCode.OK
+        if self._dispatcher.error is not None:
+            raise self._dispatcher.error
+        return ExitCode.INTERRUPTED if self._dispatcher.is_aborted else ExitCode.OK
+
+    def start(self, hold: Hold) -> None:
+        """Run the command in a new task."""
+        self._stops[hold] = asyncio.get_running_loop().create_future()
+        self._tasks.start(self._work_on(hold))
+
+    def time_out(self, hold: Hold) -> float:
+        """Stop the job's command, and have the dispatcher wait for that."""
+        self.cancel(hold)
+        return inf
+
+    def cancel(self, hold: Hold) -> None:
+        """Stop the job's command."""
+        if not self._stops[hold].done():
+            self._stops[hold].set_result(None)
+
+    async def stop_jobs(self) -> None:
+        """Stop all commands, and wait until they have ended."""
+        for hold in self._stops:
+            self.cancel(hold)
+        await self._tasks.wait()
+
+    def announce_stop(self, running_count: int) -> None:
+        """Print what the worker is waiting for."""
+        _say(f"waiting for running jobs ({running_count}); press Ctrl-C again to stop them")
+
+    def _on_signal(self) -> None:
+        if self._dispatcher.error is not None:  # which counts as the first signal
+            self._dispatcher.interrupt()
+        self._dispatcher.interrupt()
 
     async def _watch(self) -> None:
         """Stop the worker when its output is closed, and a command whose job another worker may get."""
         while True:
             await asyncio.sleep(_WATCH_INTERVAL_S)
             self._check_output()
-            for job, stop in self._running.items():
-                if _lock_error(job) is not None and not stop.done():
-                    stop.set_result(None)
+            for hold in self._stops:
+                if hold.error is not None:
+                    self.cancel(hold)
 
     def _check_output(self) -> None:
-        if not self._is_stopping and is_output_closed():
-            self._stop(BrokenPipeError())
+        if not self._dispatcher.is_stopping() and is_output_closed():
+            self._dispatcher.fail(BrokenPipeError())
 
-    def _on_signal(self) -> None:
-        if not self._is_stopping:
-            if self._running:
-                _say(f"waiting for running jobs ({len(self._running)}); press Ctrl-C again to stop them")
-            self._stop()
-            return
-        self._is_aborted = True
-        for stop in self._running.values():
-            if not stop.done():
-                stop.set_result(None)
-
-    def _stop(self, failure: Exception | None = None) -> None:
-        self._failure = self._failure or failure
-        self._is_stopping = True
-        self._worker.interrupt()
-        self._changes.notify()
-
-    async def _take_all(self) -> None:
-        options = self._options
-        while self._taken_count != options.count:
-            await self._changes.until(lambda: len(self._running) < options.concurrency or self._is_stopping)
-            if self._is_stopping:
-                return
-            free = options.concurrency - len(self._running)
-            count = free if options.count is None else min(free, options.count - self._taken_count)
-            wait_s = None if self._running else self._idle_left_s()
-            self._is_taking = True
-            jobs = await self._worker.take(count, timeout=wait_s)
-            self._is_taking = False
-            if jobs:
-                self._check_output()
-            if not jobs and wait_s is not None and not self._idle_left_s():
-                return
-            for job in jobs:
-                if self._is_stopping:
-                    await job.release(wait=False)
-                else:
-                    self._running[job] = self._loop.create_future()
-                    self._taken_count += 1
-                    self._tasks.start(self._work_on(job))
-
-    def _idle_left_s(self) -> float | None:
-        idle_s = self._options.idle_s
-        return None if idle_s is None else max(0.0, self._busy_until_s + idle_s - self._loop.time())
-
-    async def _work_on(self, job: AsyncJob[Any]) -> None:
+    async def _work_on(self, hold: Hold) -> None:
+        job = self._handle.job(AsyncJob, hold, self._options.codecs[hold.topic])
         try:
-            await self._run_and_acknowledge(job)
+            self._check_output()
+            if job is not None and not self._dispatcher.is_stopping():
+                await self._run_and_acknowledge(job, hold)
         except (LockLost, JobFinished, UnknownJob, TimedOut) as error:
             _say(str(error))
         except Exception as error:
-            self._stop(error)
+            self._dispatcher.fail(error)
         finally:
-            del self._running[job]
-            self._busy_until_s = self._loop.time()
-            if self._options.idle_s is not None and self._is_taking and not self._running:
-                self._worker.interrupt()  # the idle time begins now
-            self._changes.notify()
+            del self._stops[hold]
+            self._dispatcher.finish(hold.decide(Outcome.RETURN))  # unless it has an outcome
 
-    async def _run_and_acknowledge(self, job: AsyncJob[Any]) -> None:
-        options, began_s = self._options, self._loop.time()
-        environment, left_out = environment_of(job, options.group)
+    async def _run_and_acknowledge(self, job: AsyncJob[Any], hold: Hold) -> None:
+        began_s = monotonic()
+        environment, left_out = environment_of(job, self._options.plan.group)
         for name in left_out:
             _say(f"job {job.id}: {name} is not set, because it is too long or contains a null byte")
+        on_start = partial(self._dispatcher.start_time_limit, hold)  # starting many commands at once takes a while
         try:
-            result = await self._command.run(job.value or b"", environment, self._running[job])
+            result = await self._command.run(job.value or b"", environment, self._stops[hold], on_start)
         except OSError as error:
-            self._stop(StartupError(f"cannot run {options.command[0]}: {_why_not_started(error)}"))
-            await job.release()
-            return
+            raise StartupError(f"cannot run {self._command.program}: {_why_not_started(error)}") from None
+
         if result.code in _NOT_RUNNABLE_CODES:
-            self._stop(StartupError(f"stopped, because {result} means that the command cannot find or run a program"))
-        await self._acknowledge(job, result, self._loop.time() - began_s)
+            problem = f"stopped, because {result} means that the command cannot find or run a program"
+            self._dispatcher.fail(StartupError(problem))
+        if result.was_stopped and hold.error is not None:
+            _say(f"job {job.id} was stopped: {hold.error}")
+        else:
+            await self._acknowledge(job, result, monotonic() - began_s)
 
     async def _acknowledge(self, job: AsyncJob[Any], result: Result, took_s: float) -> None:
-        was_signalled = self._is_stopping and -result.code in (signal.SIGINT, signal.SIGTERM)  # as systemd does
-        how = f"timed out after {self._options.limit_s or 0:g}s" if result.was_stopped else str(result)
+        if result.was_stopped:
+            how = f"timed out after {self._options.time_limit_s:g}s"
+            was_interrupted = self._dispatcher.is_aborted
+        else:
+            how = str(result)
+            # systemd signals the commands together with their worker.
+            was_interrupted = self._dispatcher.is_stopping() and -result.code in (signal.SIGINT, signal.SIGTERM)
         reason = f"{how}: {result.error_output}" if result.error_output else how
-        if result.was_stopped and (error := _lock_error(job)) is not None:
-            _say(f"job {job.id} was stopped: {error}")
-        elif result.code not in (0, REJECT_CODE) and not result.was_stopped and is_output_closed(only_pipes=False):
-            self._stop(BrokenPipeError())
-            await job.release(wait=False)
+
+        if result.code not in (0, REJECT_CODE) and not result.was_stopped and is_output_closed(only_pipes=False):
+            self._dispatcher.fail(BrokenPipeError())
             _say(f"job {job.id} is given back ({how}), because standard output is closed")
-        elif self._is_aborted if result.was_stopped else was_signalled:
-            await job.release(wait=False)
+        elif was_interrupted:
             _say(f"job {job.id} was interrupted, and is given back")
         elif result.code == 0 and not result.was_stopped:
             await job.done()
@@ -290,14 +277,8 @@ class CommandWorker:
             _say(f"job {job.id} failed ({how}) in attempt {job.attempt} of {job.max_attempts}; {fate}")
 
     def _report(self, news: str) -> None:
-        if not self._options.quiet:
+        if not self._quiet:
             _say(news)
-
-
-def _lock_error(job: AsyncJob[Any]) -> LogMQError | None:
-    """Why the broker has refused to renew a job's lock, if it has."""
-    error: LogMQError | None = job._hold.error
-    return error
 
 
 def _why_not_started(error: OSError) -> str:

@@ -22,6 +22,7 @@ from django.test import SimpleTestCase, TransactionTestCase
 from django.utils import timezone
 
 import logmq.testing
+from logmq.django.attempt import _Attempt
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
@@ -44,12 +45,10 @@ def until(is_so):
         time.sleep(0.02)
 
 
-class TimerAfterStart(threading.Timer):
-    """Expires as soon as a task has started."""
-
-    def run(self):
-        until(lambda: jobs.seen)
-        self.function(*self.args)
+def time_out_after_start(*arguments, time_out=_Attempt._time_out):
+    """Delay a timeout until its task has started."""
+    until(lambda: jobs.seen)
+    time_out(*arguments)
 
 
 class WithBroker:
@@ -208,8 +207,8 @@ class Tasks(WithBroker, SimpleTestCase):
         self.assertIn("exceeded the time limit of 0.05 s\nTraceback", self.queue.list_jobs("dead")[0].error)
 
     def test_the_time_limit_cancels_an_async_task(self):
-        with mock.patch("threading.Timer", TimerAfterStart):
-            result = finished(jobs.hang.enqueue(), "--time-limit=20")
+        with mock.patch.object(_Attempt, "_time_out", time_out_after_start):
+            result = finished(jobs.hang.enqueue(), "--time-limit=0.05")
         self.assertEqual((result.errors[0].exception_class, jobs.seen), (TimeoutError, ["waiting", "cancelled"]))
         self.assertIn("await asyncio.sleep(40)", result.errors[0].traceback)
 

@@ -11,13 +11,13 @@ from django.tasks.exceptions import InvalidTaskBackend
 
 import logmq
 from logmq.api.session.handles import GRACE_PERIOD_S
-from logmq.api.work.options import WorkOptions, work_options
+from logmq.api.work.options import work_options
 from logmq.api.work.threads import ThreadExecutor
 from logmq.django.attempt import run_job
 from logmq.django.backend import TaskBackend
 
-_TIME_LIMIT_MARGIN_S = 5.0
-"""An attempt enforces the time limit itself, to store the failure. This much later its thread is replaced."""
+_CLEAN_UP_S = 5.0
+"""How long an attempt has to store its failure after the time limit. Its thread is then replaced."""
 
 
 class Command(BaseCommand):
@@ -27,7 +27,8 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Define the flags."""
-        add, seconds = parser.add_argument, dict[str, Any](type=float, metavar="SECONDS")
+        add = parser.add_argument
+        seconds = dict[str, Any](type=float, metavar="SECONDS")
         add("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="The backend's name in TASKS (default: %(default)s).")
         add("--queue", action="append", help="A queue to work on; can be repeated (default: all in QUEUES).")
         add("--concurrency", type=int, default=1, help="How many tasks run at once, on threads (default: 1).")
@@ -43,12 +44,18 @@ class Command(BaseCommand):
     def handle(self, **flags: Any) -> None:
         """Work until there is a reason to stop. Raises: CommandError."""
         backend = _backend(flags["backend"])
-        queues, namespace = _queues(backend, flags["queue"]), backend._store.namespace
-        options = _work_options(backend, queues, flags)
+        queues = _queues(backend, flags["queue"])
+        namespace = backend._store.namespace
+        topics = [namespace.topic("queue", queue) for queue in queues]
+        passed = {name: flags[name] for name in ("concurrency", "time_limit", "grace_period", "timeout")}
+        try:
+            options = work_options(topics, namespace.name, **passed)
+        except ValueError as error:
+            raise CommandError(str(error)) from error
         queue_names = dict(zip(options.codecs, queues, strict=True))
 
         def handle_job(job: logmq.Job[bytes]) -> None:
-            run_job(backend, queue_names[job.topic], options.plan.name, flags["time_limit"], job)
+            run_job(backend, queue_names[job.topic], executor, options, job)
 
         try:
             for queue in queues:
@@ -56,7 +63,8 @@ class Command(BaseCommand):
             if flags["verbosity"]:
                 self.stdout.write(f"Working on {', '.join(queues)} at {backend._options.url.masked()}")
                 self.stdout.flush()
-            ThreadExecutor(handle_job, options, namespace.log._runner).run()
+            executor = ThreadExecutor(handle_job, options, topics[0], _CLEAN_UP_S)
+            executor.run()
         except logmq.LogMQError as error:
             raise CommandError(str(error)) from error
 
@@ -78,14 +86,3 @@ def _queues(backend: TaskBackend, named: list[str] | None) -> list[str]:
         if backend.queues and queue not in backend.queues:
             raise CommandError(f"unknown queue {queue!r}; QUEUES has {', '.join(sorted(backend.queues))}")
     return queues
-
-
-def _work_options(backend: TaskBackend, queues: list[str], flags: dict[str, Any]) -> WorkOptions:
-    namespace = backend._store.namespace
-    topics = [namespace.topic("queue", queue) for queue in queues]
-    try:
-        passed = {name: flags[name] for name in ("concurrency", "time_limit", "grace_period", "timeout")}
-        options = work_options(topics, namespace.name, **passed)
-    except ValueError as error:
-        raise CommandError(str(error)) from error
-    return options._replace(time_limit_s=options.time_limit_s + _TIME_LIMIT_MARGIN_S)

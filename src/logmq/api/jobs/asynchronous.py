@@ -13,7 +13,7 @@ from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_se
 from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.worker import Hold, WorkPlan
+from logmq.api.jobs.state import Hold, WorkPlan
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
@@ -143,7 +143,7 @@ class AsyncJobs(Generic[T]):
         while (job := handle.next_in_stock(AsyncJob, self._codec)) is None:
             if await handle.direct.refill():
                 continue
-            if handle.worker.is_stopped or not await handle.worker.refill(self._wait_s):
+            if handle.worker.state.is_stopped or not await handle.worker.refill(self._wait_s):
                 await self.close()
                 raise StopAsyncIteration
         return job

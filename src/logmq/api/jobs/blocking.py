@@ -11,7 +11,8 @@ from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_se
 from logmq.api.job_reports import JobInfo, JobStateName, QueueInfo, QueueSettings, SettingChanges
 from logmq.api.jobs.direct import DirectThreadWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.worker import Hold, JobWorker, WorkPlan
+from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
@@ -122,7 +123,7 @@ class Jobs(Generic[T]):
         while (job := handle.next_in_stock(Job, self._codec)) is None:
             if handle.direct.run(handle.direct.refill()):
                 continue
-            if handle.worker.is_stopped or not handle.runner.call(handle.worker.refill(self._wait_s)):
+            if handle.worker.state.is_stopped or not handle.runner.call(handle.worker.refill(self._wait_s)):
                 self.close()
                 raise StopIteration
         return job
@@ -144,7 +145,7 @@ class Jobs(Generic[T]):
     def __del__(self) -> None:
         with suppress(ClientClosed, AttributeError):  # the constructor may have failed
             runner, worker = self._handle.runner, self._handle.worker
-            if runner.can_wait and not worker.is_stopped:
+            if runner.can_wait and not worker.state.is_stopped:
                 runner.call(worker.stop(is_hurried=True))  # the statement after the loop finds the jobs given back
             else:
                 runner.call_soon(worker.stop_soon)

@@ -14,13 +14,13 @@ from functools import partial
 from threading import get_ident
 from typing import Any, TypeVar
 
-from logmq.api.jobs.worker import Hold, JobWorker, answer, error_of, may_have_arrived
+from logmq.api.jobs.state import Hold
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.client.errors import ClientClosed
 from logmq.clock import monotonic
 from logmq.errors import LogMQError
 from logmq.wire.job_messages import JobsRequest, JobsResponse
-from logmq.wire.jobs import Ack, Outcome
 
 T = TypeVar("T")
 
@@ -33,6 +33,7 @@ class DirectWorker(ABC):
 
     def __init__(self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object]) -> None:
         self._worker = worker
+        self._state = worker.state
         self._links = worker.links
         self._call_soon = call_soon
         self._skipped_takes = 0
@@ -40,7 +41,8 @@ class DirectWorker(ABC):
 
     async def refill(self) -> bool:
         """Try to put a ready job into the worker's stock; returns whether there is one."""
-        worker, self._taker = self._worker, self._caller()
+        worker = self._worker
+        self._taker = self._caller()
         if self._skipped_takes:
             self._skipped_takes -= 1
             return False
@@ -49,12 +51,12 @@ class DirectWorker(ABC):
         if not (worker.may_take and self._acquire(ack_count=0)):
             return False
         try:
-            await self._ask_and_take([], 1)
+            await self._exchange([], 1)
         except LogMQError:
             return False
         finally:
             self._release()
-        return bool(worker.stock)
+        return bool(worker.state.stock)
 
     async def acknowledge(self, hold: Hold) -> None:
         """Send a job's outcome and note the answer, or else `submit` it. Raises: ClientClosed."""
@@ -75,52 +77,35 @@ class DirectWorker(ABC):
             self.submit(hold)
 
     async def _acknowledge(self, hold: Hold) -> None:
-        """The job is in doubt meanwhile, as closing the worker from elsewhere sends its outcome again."""
-        assert hold.ack is not None
-        worker, began_s = self._worker, monotonic()
-        hold.is_in_doubt = True
+        began_s = monotonic()
+        count = self._worker.plan.prefetch
+        if count and not self._worker.may_take:
+            count = 0
         try:
-            if worker.plan.prefetch and worker.may_take:
-                response = await self._ask_and_take([hold.ack], worker.plan.prefetch)
-            else:
-                response = await self._ask(JobsRequest(worker.plan.group, [hold.ack], None, keeps_locks=True))
-        except LogMQError as error:
-            hold.is_in_doubt, hold.waited_s = hold.is_submitted or may_have_arrived(error), monotonic() - began_s
-            return
-        (refusal,) = response.refusals
-        if refusal is None or not hold.is_submitted:
-            hold.is_in_doubt = hold.is_submitted
-            answer(hold, error_of(hold, refusal))
-            hold.is_submitted = True
-            worker.held.discard(hold)
-        if worker.is_stopped:  # it ends with its last job
-            self._tell_worker(worker.stop_soon)
+            await self._exchange([hold], count)
+        except LogMQError:
+            hold.waited_s = monotonic() - began_s
 
-    async def _ask_and_take(self, acks: list[Ack], count: int) -> JobsResponse:
-        """Send acknowledgements, and take up to `count` jobs into the stock. Raises: LogMQError."""
-        worker = self._worker
-        take = worker.take_request(worker.plan.topics, count, 0)
+    async def _exchange(self, outcomes: list[Hold], count: int) -> None:
+        """Send outcomes, and take up to `count` jobs into the stock. Raises: LogMQError."""
+        state = self._state
+        take = state.new_take(state.plan.topics, count) if count else None
+        exchange = state.begin(outcomes, take, is_direct=True)
         try:
-            worker.direct_take_id = take.id
-            response = await self._ask(JobsRequest(worker.plan.group, acks, take, keeps_locks=True))
-            holds = worker.hold(response.taken, self._tell_worker)
+            holds = state.answered(exchange, await self._ask(exchange.request))
         except BaseException as error:
-            if may_have_arrived(error):
-                worker.unanswered.append(take.id)
-            if not isinstance(error, LogMQError):  # an interruption, after which no other take may follow
-                self._tell_worker(worker.return_unanswered)
+            state.failed(exchange, error)
+            if count and not isinstance(error, LogMQError):  # an interruption, after which no other take may follow
+                self._tell_worker(self._worker.return_lost_takes)
             raise
-        finally:
-            worker.direct_take_id = 0
-        self._skipped_takes = 0 if holds else _TAKES_AFTER_NOTHING
-        if worker.is_stopped:  # which may have given these jobs back already
-            for hold in holds:
-                self._tell_worker(partial(worker.submit, hold.decide(Outcome.RETURN)))
-        else:
-            worker.stock.extend(holds)
-            if worker.is_stopped:  # by another thread, just now
-                self._tell_worker(worker.stop_soon)
-        return response
+
+        if holds:
+            state.add_to_stock(holds)
+            self._skipped_takes = 0
+        elif count:
+            self._skipped_takes = _TAKES_AFTER_NOTHING
+        if state.needs_settling:  # last, since another thread may stop the worker at any moment
+            self._tell_worker(self._worker.advance)
 
     def _tell_worker(self, work: Callable[[], object]) -> None:
         with suppress(ClientClosed):
@@ -173,10 +158,10 @@ class DirectThreadWorker(DirectWorker):
 
     def _acquire(self, ack_count: int) -> bool:
         earlier = self._last_submitted
-        if not self._worker.is_idle or (earlier is not None and not earlier.is_answered):
+        if not self._state.is_idle or (earlier is not None and not earlier.is_answered):
             return False
         twin = self._links.reached.get(self._worker.plan.group)
-        if (link := self._links.direct.acquire(twin, keeps_locks=len(self._worker.held) > ack_count)) is None:
+        if (link := self._links.direct.acquire(twin, keeps_locks=len(self._state.held) > ack_count)) is None:
             return False
         self._link = link
         return True
@@ -204,7 +189,7 @@ class DirectTaskWorker(DirectWorker):
 
     def _acquire(self, ack_count: int) -> bool:
         link = self._links.reached.get(self._worker.plan.group)
-        if self._is_busy or not self._worker.is_idle or link is None or not link.is_open or link.is_stale:
+        if self._is_busy or not self._state.is_idle or link is None or not link.is_open or link.is_stale:
             return False
         self._is_busy = True
         return True

@@ -11,7 +11,8 @@ import msgspec
 
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
 from logmq.api.jobs.reasons import reason_text
-from logmq.api.jobs.worker import Hold, JobWorker, WorkPlan
+from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
@@ -106,7 +107,7 @@ class WorkerHandle(ABC):
 
     def next_in_stock(self, kind: type[J], codec: ValueCodec) -> J | None:
         """The next job that the worker has already taken, if there is one."""
-        while (hold := self.worker.next_in_stock()) is not None:
+        while (hold := self.worker.state.next_in_stock()) is not None:
             try:
                 job = self.job(kind, hold, codec)
             except BaseException:  # such as Ctrl-C, before the program has seen the job

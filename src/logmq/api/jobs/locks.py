@@ -23,7 +23,8 @@ from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 
 if TYPE_CHECKING:
-    from logmq.api.jobs.worker import Hold, JobWorker
+    from logmq.api.jobs.state import Hold
+    from logmq.api.jobs.worker import JobWorker
 
 _log = logger("logmq.jobs")
 
@@ -68,7 +69,7 @@ class LockKeeper:
 
     async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
         by_lock: dict[tuple[str, int, int], list[Hold]] = {}
-        for hold in [one for one in list(worker.held) if one.error is None]:
+        for hold in [one for one in list(worker.state.held) if one.error is None]:
             by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
         parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:

@@ -1,6 +1,4 @@
-"""Takes the jobs of a group for one worker, and delivers their acknowledgements.
-
-    broker --take--> held (locks.py renews these) --the program's outcome--> pending --one request at a time--> broker
+"""Takes jobs and sends their outcomes on the event loop: the waiting and retrying around a `WorkerState`.
 
 Acknowledgements that arrive while a request is under way become the next request, and are repeated until the broker
 has answered them.
@@ -9,31 +7,18 @@ has answered them.
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections import deque
 from collections.abc import Callable, Sequence
-from functools import partial
-from math import ceil
-from operator import call
 from secrets import randbits
-from typing import Any, NamedTuple
 
-from msgspec import Struct
-
-from logmq.api.kafka.batches import RecordOrigin, records_of
+from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
-from logmq.api.kafka.retry import Retry, is_in_doubt, is_transient
-from logmq.api.record import Record
+from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.tasks import Changes, Tasks
-from logmq.client.errors import TimedOut, refusal_of
-from logmq.errors import JobFinished, LogMQError, UnknownTopic, UnreadableBatch
-from logmq.limits import UNANSWERED_TAKES_MAX
+from logmq.client.errors import TimedOut
+from logmq.errors import LogMQError, UnknownTopic
 from logmq.log_relay import logger
-from logmq.records import batches
-from logmq.wire.failures import EncodedError
-from logmq.wire.job_messages import JobsRequest, JobsResponse
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.wire.jobs import Outcome, TakeRequest
 
 _log = logger("logmq.jobs")
 
@@ -46,58 +31,6 @@ _ACKS_MAX = 400
 _GOODBYE_S = 3.0
 """How long closing waits for the broker if no finished work is at stake. After that, the locks simply expire."""
 _NEVER = float("inf")
-
-
-class WorkPlan(NamedTuple):
-    """Who takes jobs, and how."""
-
-    group: str
-    name: str
-    lock_ms: int | None
-    prefetch: int = 0
-    topics: Sequence[str] = ()
-    """The topics from which `stock` is filled."""
-
-
-class Hold(Struct, eq=False):
-    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and whoever sends `ack` the rest."""
-
-    topic: str
-    partition: int
-    token: int
-    lock_ms: int
-    attempt: int
-    attempts_max: int
-    is_plain: bool
-    record: Record[Any]
-    ack: Ack | None = None
-    is_awaited: bool = False
-    """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
-    given_up_because: str = ""
-    """Why the worker has decided the outcome instead of the program, if it has."""
-    is_submitted: bool = False
-    is_in_doubt: bool = False
-    """Whether the broker may have applied `ack` without the worker learning of it."""
-    waited_s: float = 0.0
-    """How much of the program's timeout a failed attempt on its own thread has used up."""
-    is_answered: bool = False
-    error: LogMQError | None = None
-    """Why the broker refused `ack`, or refused to renew the lock."""
-
-    def __str__(self) -> str:
-        return f"job {self.partition}-{self.record.offset} of topic {self.topic}"
-
-    def decide(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Hold:
-        """Set the outcome, unless the attempt has one."""
-        if self.ack is None:
-            self.ack = Ack(self.topic, self.partition, [self.record.offset], outcome, self.token, delay_ms, reason)
-        return self
-
-    def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
-        """As `decide`, for a job that the program is still working on."""
-        if self.ack is None:
-            self.given_up_because = because
-        return self.decide(outcome, delay_ms, reason)
 
 
 class JobWorker:
@@ -116,15 +49,11 @@ class JobWorker:
         self.plan = plan
         self.is_ctrl_c = is_ctrl_c
         """Whether Ctrl-C is the reason why tasks are cancelled."""
-        self.held: set[Hold] = set()
-        """The jobs whose locks have to be renewed. Any thread may copy the set."""
-        self.stock: deque[Hold] = deque()
-        """Held jobs that the program has not seen yet. Any thread may take them from the left."""
+        self.state = WorkerState(plan, first_take_id=randbits(62) + 1)
         self.capacity: Callable[[], int] | None = None
         """If set, it says how many jobs a request with outcomes takes into `stock`, instead of `plan.prefetch`."""
         self.on_change: Callable[[], None] | None = None
         """Called when the broker has answered, and when the worker stops."""
-        self.is_stopped = False
         self._cluster = cluster
         self.links = links
         self._on_end = on_end
@@ -132,36 +61,22 @@ class JobWorker:
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
         self._changes = Changes()
-        self._lock_s = _NEVER
         self._known_topics: set[str] = set()
         self._loss_count = links.loss_count
         """That of the links when the topics were last known to exist."""
-        self._has_connected = self._has_ended = self._is_interrupted = self._is_prefetching = False
+        self._has_connected = False
+        self._has_ended = False
+        self._is_interrupted = False
+        self._is_prefetching = False
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
-        self.unanswered: list[int] = []
-        """The ids of requests that may have locked jobs, but whose answers did not arrive."""
-        self.direct_take_id = 0
-        """The id of a take that a caller's thread has under way (direct.py), or 0."""
-        self._take_ids = itertools.count(randbits(62) + 1)
-        self._pending: list[Hold] = []
         self._sending: asyncio.Task[None] | None = None
         self._acknowledging = cluster.retry(f"acknowledge jobs of group {plan.group}")
 
     @property
-    def is_idle(self) -> bool:
-        """Whether it is running, and no outcome waits to be sent. For any thread."""
-        return not (self._pending or self.is_stopped)
-
-    @property
-    def has_pending(self) -> bool:
-        """Whether the broker has yet to answer an outcome."""
-        return bool(self._pending)
-
-    @property
     def may_take(self) -> bool:
         """Whether the stock is used up, and no earlier take is under way or unanswered. For any thread."""
-        return not (self.stock or self._polls or self.unanswered or self._is_interrupted)
+        return not (self.state.stock or self._polls or self.state.lost_takes or self._is_interrupted)
 
     # -- taking ------------------------------------------------------------------------------------------------------
 
@@ -170,7 +85,7 @@ class JobWorker:
 
         Raises: TimedOut, unless it waits without a limit and has reached the broker before; final errors.
         """
-        if self.is_stopped or self._is_interrupted:
+        if self.state.is_stopped or self._is_interrupted:
             self._is_interrupted = False
             return []
         stop: asyncio.Future[None] = self._loop.create_future()
@@ -182,15 +97,18 @@ class JobWorker:
             _resolve(stop)
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
             raise
-        self._end_poll(stop, holds if self.is_stopped else [])
-        return [] if self.is_stopped else holds
+        if self.state.is_stopped:
+            self._end_poll(stop, unwanted=holds)
+            return []
+        self._end_poll(stop, unwanted=[])
+        return holds
 
     async def refill(self, wait_s: float | None) -> bool:
         """Wait until there are jobs in `stock`; False if there are none. Raises: as `take`."""
-        await self._changes.until(lambda: not self._is_prefetching or self.is_stopped)
-        if not self.stock:
-            self.stock.extend(await self.take(self.plan.topics, self.plan.prefetch or 1, wait_s))
-        return bool(self.stock)
+        await self._changes.until(lambda: not self._is_prefetching or self.state.is_stopped)
+        if not self.state.stock:
+            self.state.add_to_stock(await self.take(self.plan.topics, self.plan.prefetch or 1, wait_s))
+        return bool(self.state.stock)
 
     def interrupt(self) -> None:
         """End the pending takes. If there are none, the next one returns at once."""
@@ -203,7 +121,7 @@ class JobWorker:
         self._polls.discard(stop)
         for hold in unwanted:
             self.submit(hold.decide(Outcome.RETURN))
-        self._changed()
+        self.advance()
 
     async def _poll(
         self, topics: Sequence[str], count: int, wait_s: float | None, stop: asyncio.Future[None]
@@ -214,112 +132,64 @@ class JobWorker:
         while not stop.done():
             began_s = self._loop.time()
             poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
-            attempt_s = retry.attempt_s if wait_s is None and self._has_connected else retry.attempt_in_time_s
+            is_endless = wait_s is None and self._has_connected
+            attempt_s = retry.attempt_s if is_endless else retry.attempt_in_time_s
             try:
-                taken = await self._take_once(self.take_request(topics, count, poll_s), attempt_s + poll_s, stop)
+                holds = await self._take_once(self.state.new_take(topics, count, poll_s), attempt_s + poll_s, stop)
             except LogMQError as error:
                 pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
-            if (holds := self.hold(taken)) or (not taken and self._loop.time() >= deadline_s):
+
+            if holds:
                 return holds
-            if has_polled and not taken and self._loop.time() < began_s + _POLL_MIN_S:
+            is_queue_empty = holds is None
+            if is_queue_empty and self._loop.time() >= deadline_s:
+                return []
+            if is_queue_empty and has_polled and self._loop.time() < began_s + _POLL_MIN_S:
                 await asyncio.wait([stop], timeout=_POLL_MIN_S)
             has_polled = True
             retry.restart()
         return []
 
-    def take_request(self, topics: Sequence[str], count: int, wait_s: float) -> TakeRequest:
-        """A new request for jobs. For any thread."""
-        return TakeRequest(
-            topics=dict.fromkeys(topics),
-            worker=self.plan.name,
-            count_max=count,
-            wait_ms=ceil(wait_s * 1000),
-            lock_ms=self.plan.lock_ms,
-            id=next(self._take_ids),
-            unanswered=self.unanswered[:UNANSWERED_TAKES_MAX],
-        )
-
     async def _ask(
-        self, acks: list[Ack], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None
-    ) -> JobsResponse:
-        """Make one attempt. If its answer is lost, the next take has the broker return the jobs that were in it."""
-        request = JobsRequest(self.plan.group, acks, take, keeps_locks=True)
-        if not self.held:  # or the broker may keep locks for these connections
+        self, outcomes: list[Hold], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None = None
+    ) -> list[Hold] | None:
+        """Make one attempt. Returns the usable jobs that it has taken, or None if the broker sent none at all."""
+        exchange = self.state.begin(outcomes, take)
+        if not self.state.held:  # or the broker may keep locks for these connections
             self.links.close_stale()
         try:
-            response = await self.links.ask(request, timeout_s, stop)
+            response = await self.links.ask(exchange.request, timeout_s, stop)
         except BaseException as error:
-            if take is not None and may_have_arrived(error) and len(self.unanswered) < UNANSWERED_TAKES_MAX:
-                self.unanswered.append(take.id)
+            self.state.failed(exchange, error)
             raise
-        if take is not None and take.unanswered:
-            self.unanswered[:] = [id for id in self.unanswered if id not in take.unanswered]
-        return response
+        holds = self.state.answered(exchange, response)
+        self._settle()
+        return holds if response.taken else None
 
-    async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Taken]:
+    async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Hold] | None:
         for topic in request.topics:
             if topic not in self._known_topics:  # a worker may start before the first job is sent
                 await self._cluster.layout(topic, timeout_s - request.wait_ms / 1000, create=True)
                 self._known_topics.add(topic)
         self._has_connected = True
         try:
-            response = await self._ask([], request, timeout_s, stop)
+            holds = await self._ask([], request, timeout_s, stop)
         except UnknownTopic:
             self._known_topics.clear()
             if self._loss_count == self.links.loss_count:
                 raise  # it was deleted
-            response = JobsResponse()  # the broker may have lost it, so the next request creates it again
+            holds = None  # the broker may have lost it, so the next request creates it again
         self._loss_count = self.links.loss_count
-        return response.taken
-
-    def hold(self, taken: list[Taken], on_loop: Callable[[Callable[[], None]], object] = call) -> list[Hold]:
-        """Renew the locks of these jobs from now on. For any thread that passes the function that reaches the loop."""
-        holds: list[Hold] = []
-        for one in taken:
-            holds += self._unpack(one, on_loop)
-            if one.lock_ms / 1000 < self._lock_s:
-                on_loop(partial(self._renew_within, one.lock_ms / 1000))
-        self.held.update(holds)
-        return holds
-
-    def _renew_within(self, lock_s: float) -> None:
-        if lock_s < self._lock_s and not self._has_ended:
-            self._lock_s = lock_s
-            self._keep_locks(self, lock_s)
-
-    def _unpack(self, taken: Taken, on_loop: Callable[[Callable[[], None]], object]) -> list[Hold]:
-        """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
-        holds: list[Hold] = []
-        source, count = RecordOrigin(taken.topic, taken.partition, 0), 0
-        for position, header in batches.headers(taken.data):
-            problem = ""
-            try:
-                records = records_of(taken.data, position, header, source)
-            except UnreadableBatch as error:
-                offsets = taken.offsets[count : count + header.record_count]
-                records = [Record(taken.topic, taken.partition, offset, None) for offset in offsets]
-                problem = f"its record batch cannot be decoded: {error.__cause__}"
-            for record in records:
-                hold = _hold_of(taken, taken.attempts[count], record)
-                count += 1
-                if problem:
-                    _log.error("rejected %s: %s", hold, problem)
-                    on_loop(partial(self.submit, hold.decide(Outcome.REJECT, None, problem)))
-                else:
-                    holds.append(hold)
         return holds
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
     def submit(self, hold: Hold) -> None:
         """Send the outcome of a job in the background, unless that has been done."""
-        if not hold.is_submitted:
-            hold.is_submitted = True
-            self.held.discard(hold)
-            self._pending.append(hold)
-            self._send_soon()
+        self.state.submit(hold)
+        self._send_soon()
 
     async def confirm(self, hold: Hold) -> None:
         """Wait for the answer to a job that was submitted. Raises: its refusal; TimedOut, while sending goes on."""
@@ -327,14 +197,15 @@ class JobWorker:
             if not await self._wait(lambda: hold.is_answered, self._cluster.timeout_s - hold.waited_s):
                 raise self._timed_out(hold)
         finally:
-            hold.is_awaited, hold.waited_s = False, 0.0
+            hold.is_awaited = False
+            hold.waited_s = 0.0
         if hold.error is not None:
             raise hold.error
 
     async def flush(self) -> None:
         """Wait for the answers to everything that was submitted. Raises: TimedOut."""
-        if self._pending:
-            last = self._pending[-1]
+        if self.state.pending:
+            last = self.state.pending[-1]
             if not await self._wait(lambda: last.is_answered, self._cluster.timeout_s):
                 raise self._timed_out(last)
 
@@ -353,54 +224,47 @@ class JobWorker:
         return bool(is_so())
 
     def _send_soon(self) -> None:
-        if self._pending and (self._sending is None or self._sending.done()):
+        if self.state.pending and (self._sending is None or self._sending.done()):
             self._acknowledging.restart()
             self._sending = self._tasks.start(self._send_all())
             self._sending.add_done_callback(lambda _: self._changes.notify())
 
     async def _send_all(self) -> None:
-        while batch := self._pending[:_ACKS_MAX]:
+        while batch := self.state.pending[:_ACKS_MAX]:
             try:
-                errors = await self._send(batch)
+                await self._send(batch)
             except LogMQError as error:
                 if is_transient(error):
                     self._changes.notify()
                     await asyncio.sleep(_pause_s(self._acknowledging, error, is_endless=True))
                     continue
-                errors = [error] * len(batch)
                 self._let_locks_expire()
-            del self._pending[: len(batch)]
-            for hold, refusal in zip(batch, errors, strict=True):
-                answer(hold, refusal)
+                for hold in batch:
+                    self.state.conclude(hold, error)
+            del self.state.pending[: len(batch)]
             self._acknowledging.restart()
-            self._changed()
+            self.advance()
 
     def _let_locks_expire(self) -> None:
         """Make the broker stop keeping the locks of jobs that were given up. Those of held jobs are renewed at once."""
         self.links.close()
-        if self._lock_s != _NEVER:
-            self._keep_locks(self, self._lock_s)
+        if self.state.lock_ms != _NEVER:
+            self._keep_locks(self, self.state.lock_ms / 1000)
 
-    async def _send(self, batch: list[Hold]) -> list[LogMQError | None]:
+    async def _send(self, batch: list[Hold]) -> None:
         """One attempt. If the worker has room for more jobs, the request also takes the next ones."""
-        acks, count = [hold.ack for hold in batch if hold.ack is not None], self._prefetch_count()
-        self._is_prefetching = count > 0
-        take = self.take_request(self.plan.topics, count, 0) if self._is_prefetching else None
+        take = None
+        if (count := self._prefetch_count()) > 0:
+            take = self.state.new_take(self.plan.topics, count)
+            self._is_prefetching = True
         try:
-            response = await self._ask(acks, take, self._acknowledging.attempt_s, None)
-        except BaseException as error:
-            for hold in batch:
-                hold.is_in_doubt |= may_have_arrived(error)
-            raise
+            if holds := await self._ask(batch, take, self._acknowledging.attempt_s):
+                self.state.add_to_stock(holds)
         finally:
             self._is_prefetching = False
-        self.stock.extend(self.hold(response.taken))
-        if self.is_stopped:
-            self._return_stock()
-        return list(map(error_of, batch, response.refusals))
 
     def _prefetch_count(self) -> int:
-        if self.stock or self.is_stopped or self._acknowledging.error is not None:
+        if self.state.stock or self.state.is_stopped or self._acknowledging.error is not None:
             return 0
         if self.capacity is not None:
             return self.capacity()
@@ -410,33 +274,29 @@ class JobWorker:
 
     def stop_soon(self) -> None:
         """Take no more jobs, and give back those that the program has not seen. It can still acknowledge the others."""
-        was_stopped, self.is_stopped = self.is_stopped, True
         self.interrupt()
-        if not was_stopped:
-            if take_id := self.direct_take_id:
-                self.unanswered.append(take_id)
-            self.return_unanswered()
-        self._return_stock()
-        self._changed()
+        if not self.state.is_stopped:
+            self.state.stop()
+            self.return_lost_takes()
+        self.advance()
 
-    def return_unanswered(self) -> None:
+    def return_lost_takes(self) -> None:
         """Make one attempt to give back the jobs whose answers have not arrived. Only a take can name them."""
-
-        async def take() -> list[Hold]:
-            return self.hold((await self._ask([], request, _GOODBYE_S, None)).taken)
-
-        if self.unanswered and self.plan.topics and not self._has_ended:
-            request, stop = self.take_request(self.plan.topics, 1, 0), self._loop.create_future()
+        if self.state.lost_takes and self.plan.topics and not self._has_ended:
+            stop = self._loop.create_future()
             self._polls.add(stop)
-            self._tasks.start(take()).add_done_callback(lambda poll: self._end_poll(stop, _result_or_nothing(poll)))
+            poll = self._tasks.start(self._ask([], self.state.new_take(self.plan.topics, 1), _GOODBYE_S))
+            poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:
         """Call `stop_soon`, and wait until the broker has answered. Logs a warning if it does not."""
         self.stop_soon()
-        has_work = any(hold.ack is not None and hold.ack.outcome is not Outcome.RETURN for hold in self._pending)
-        timeout_s = self._cluster.timeout_s if has_work and not is_hurried else min(self._cluster.timeout_s, _GOODBYE_S)
-        if not await self._wait(lambda: not self._pending and not self._polls, timeout_s) and self._pending:
-            error = self._timed_out(self._pending[0], timeout_s)
+        has_work = any(hold.ack is not None and hold.ack.outcome is not Outcome.RETURN for hold in self.state.pending)
+        timeout_s = self._cluster.timeout_s
+        if is_hurried or not has_work:
+            timeout_s = min(timeout_s, _GOODBYE_S)
+        if not await self._wait(lambda: not self.state.pending and not self._polls, timeout_s) and self.state.pending:
+            error = self._timed_out(self.state.pending[0], timeout_s)
             _log.warning("%s; jobs whose acknowledgements are lost run again", error)
 
     def close_soon(self) -> None:
@@ -444,7 +304,7 @@ class JobWorker:
         self.stop_soon()
         outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
         reason = f"worker {self.plan.name} was closed before it finished the job"
-        for hold in list(self.held):
+        for hold in list(self.state.held):
             self.submit(hold.give_up(outcome, 0, reason, "its worker was closed"))
 
     async def close(self, *, is_hurried: bool = False) -> None:
@@ -452,43 +312,35 @@ class JobWorker:
         self.close_soon()
         await self.stop(is_hurried=is_hurried)
         await self._tasks.cancel()
-        if self._pending or self._polls:
+        if self.state.pending or self._polls:
             self.links.close()  # so that the locks expire
-        for hold in self._pending:
-            hold.error, hold.is_answered = self._timed_out(hold), True
-        self._pending.clear()
+        for hold in self.state.pending:
+            hold.error = self._timed_out(hold)
+            hold.is_answered = True
+        self.state.pending.clear()
         self._polls.clear()
-        self._changed()
+        self.advance()
 
-    def _return_stock(self) -> None:
-        while (hold := self.next_in_stock()) is not None:
-            self.submit(hold.decide(Outcome.RETURN))
+    def _settle(self) -> None:
+        if self.state.needs_settling:
+            lock_ms = self.state.lock_ms
+            self.state.settle()
+            if self.state.lock_ms < lock_ms and not self._has_ended:
+                self._keep_locks(self, self.state.lock_ms / 1000)
+            self._send_soon()
 
-    def next_in_stock(self) -> Hold | None:
-        """Remove the next job whose lock has not been lost from `stock`. For any thread."""
-        try:
-            while (hold := self.stock.popleft()).error is not None:
-                self.held.discard(hold)
-        except IndexError:
-            return None
-        return hold
-
-    def _changed(self) -> None:
+    def advance(self) -> None:
+        """Do what follows from a change of the state: send, renew, wake those who wait, or end."""
+        self._settle()
         self._changes.notify()
         if self.on_change is not None:
             self.on_change()
-        if self.is_stopped and not (self.held or self._pending or self._polls) and not self._has_ended:
+        if self.state.is_stopped and not (self.state.held or self.state.pending or self._polls) and not self._has_ended:
             self._has_ended = True
             self.capacity = self.on_change = None  # they refer to the client, which must be free to close itself
             self._on_end(self)
-            if self._lock_s != _NEVER:
+            if self.state.lock_ms != _NEVER:
                 self._keep_locks(self, 0)
-
-
-def _hold_of(taken: Taken, attempt: int, record: Record[Any]) -> Hold:
-    return Hold(
-        taken.topic, taken.partition, taken.token, taken.lock_ms, attempt, taken.attempts_max, taken.is_plain, record
-    )
 
 
 def _resolve(stop: asyncio.Future[None]) -> None:
@@ -496,13 +348,10 @@ def _resolve(stop: asyncio.Future[None]) -> None:
         stop.set_result(None)
 
 
-def _result_or_nothing(poll: asyncio.Task[list[Hold]]) -> list[Hold]:
-    return [] if poll.cancelled() or poll.exception() is not None else poll.result()
-
-
-def may_have_arrived(error: BaseException) -> bool:
-    """Whether the broker may have carried out a request that failed or was cancelled like this."""
-    return is_in_doubt(error) or not isinstance(error, LogMQError)
+def _result_or_nothing(poll: asyncio.Task[list[Hold] | None]) -> list[Hold]:
+    if poll.cancelled() or poll.exception() is not None:
+        return []
+    return poll.result() or []
 
 
 def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
@@ -515,21 +364,3 @@ def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
     if retry.left_s <= 0 and not is_endless:
         raise retry.timed_out()
     return pause_s
-
-
-def error_of(hold: Hold, refusal: EncodedError | None) -> LogMQError | None:
-    """The error for the broker's answer. It refuses a repeated DONE if the first one arrived, which is a success."""
-    if refusal is None:
-        return None
-    is_repeated_done = hold.is_in_doubt and hold.ack is not None and hold.ack.outcome is Outcome.DONE
-    if is_repeated_done and refusal.kinds[0] == JobFinished.__name__:
-        return None
-    return refusal_of(refusal.kinds, refusal.sentence)
-
-
-def answer(hold: Hold, error: LogMQError | None) -> None:
-    """Note the broker's answer."""
-    assert hold.ack is not None
-    hold.error, hold.is_answered = error, True
-    if error is not None and not hold.is_awaited and hold.ack.outcome is not Outcome.RETURN:
-        _log.warning("cannot acknowledge %s: %s", hold, error)

@@ -9,7 +9,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from logmq.api.jobs.locks import LockKeeper
-from logmq.api.jobs.worker import JobWorker, WorkPlan
+from logmq.api.jobs.state import WorkPlan
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.session.runner import SessionThread

@@ -14,7 +14,7 @@ from math import inf
 
 from logmq.api.jobs.handles import WorkerHandle, log_failure
 from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
-from logmq.api.jobs.worker import Hold
+from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
 from logmq.api.work.options import WorkOptions, WrongHandler
 from logmq.client.errors import ClientClosed, TimedOut
@@ -128,7 +128,9 @@ class Dispatcher:
             self._was_stop_set = True  # the program may clear the event again
         if self._started_count == self._options.count_max and not self._running:
             return True
-        return self._was_stop_set or self._interrupt_count > 0 or self.error is not None or self._worker.is_stopped
+        return (
+            self._was_stop_set or self._interrupt_count > 0 or self.error is not None or self._worker.state.is_stopped
+        )
 
     def _free_count(self) -> int:
         """How many more jobs to ask for."""
@@ -143,7 +145,7 @@ class Dispatcher:
         return count - self._polled_count
 
     def _is_poll_due(self) -> bool:
-        return not self._polled_count and self._worker.is_idle and self._free_count() > 0
+        return not self._polled_count and self._worker.state.is_idle and self._free_count() > 0
 
     async def _poll(self) -> None:
         """Wait for jobs whenever slots are free and no acknowledgement will fill them. Returns after `timeout`."""
@@ -160,7 +162,7 @@ class Dispatcher:
                 self._is_poll_untimed = False
                 if is_timed and not holds:
                     return
-                worker.stock.extend(holds)
+                worker.state.add_to_stock(holds)
                 self._advance()
         except Exception as error:
             self._is_poll_untimed = False
@@ -189,7 +191,7 @@ class Dispatcher:
         if self.is_stopping():  # `stop_soon` gives the stock back
             self._may_end.notify()
             return
-        while (hold := self._worker.next_in_stock()) is not None:
+        while (hold := self._worker.state.next_in_stock()) is not None:
             self._start(hold)
         if self._is_poll_due():
             self._may_poll.notify()
@@ -299,4 +301,4 @@ class Dispatcher:
         if any(not hold.given_up_because for hold in self._running):
             return True
         expects_answers = not (self._executor.handles_outages or isinstance(self.error, TimedOut))
-        return expects_answers and self._worker.has_pending
+        return expects_answers and bool(self._worker.state.pending)

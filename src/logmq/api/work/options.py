@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from logmq.api.arguments.values import Duration, ValueCodec, wait_seconds
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
-from logmq.api.jobs.worker import WorkPlan
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.session.handles import StopEvent, TopicHandle
 from logmq.arguments import check_seconds, checked
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.reasons import awaited_frames
-from logmq.api.jobs.worker import Hold
+from logmq.api.jobs.state import Hold
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler, wrong_handler
 from logmq.api.work.signals import listening_for_signals

@@ -19,7 +19,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.blocking import Job, ThreadHandle
-from logmq.api.jobs.worker import Hold
+from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, check_handler, wrong_handler

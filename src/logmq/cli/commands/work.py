@@ -18,7 +18,7 @@ import click
 from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.async_client import AsyncClient, AsyncTopic
 from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.jobs.worker import Hold
+from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Tasks
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, work_options

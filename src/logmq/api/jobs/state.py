@@ -1,0 +1,285 @@
+"""What one worker knows about its jobs, and how each request changes that. It does no I/O and reads no clock.
+
+    broker --take--> held (locks.py renews these) --the program's outcome--> pending --acknowledge--> broker
+
+Whoever sends a request calls `begin`, and then `answered` or `failed`. That is the worker's event loop (worker.py), or
+the program's own thread or task (direct.py).
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Sequence
+from math import ceil, inf
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from logmq.api.kafka.batches import RecordOrigin, records_of
+from logmq.api.kafka.retry import is_in_doubt
+from logmq.api.record import Record
+from logmq.client.errors import refusal_of
+from logmq.errors import JobFinished, LogMQError, UnreadableBatch
+from logmq.limits import UNANSWERED_TAKES_MAX
+from logmq.log_relay import logger
+from logmq.records import batches
+from logmq.wire.failures import EncodedError
+from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+
+_log = logger("logmq.jobs")
+
+
+class WorkPlan(NamedTuple):
+    """Who takes jobs, and how."""
+
+    group: str
+    name: str
+    lock_ms: int | None
+    prefetch: int = 0
+    topics: Sequence[str] = ()
+    """The topics from which `stock` is filled."""
+
+
+class Hold(Struct, eq=False):
+    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and `WorkerState` notes its fate."""
+
+    topic: str
+    partition: int
+    token: int
+    lock_ms: int
+    attempt: int
+    attempts_max: int
+    is_plain: bool
+    record: Record[Any]
+    ack: Ack | None = None
+    is_awaited: bool = False
+    """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
+    given_up_because: str = ""
+    """Why the worker has decided the outcome instead of the program, if it has."""
+    is_submitted: bool = False
+    send_count: int = 0
+    """How many requests with `ack` may have reached the broker, including those under way."""
+    is_in_doubt: bool = False
+    """Whether the broker may have applied `ack` without the worker learning of it."""
+    waited_s: float = 0.0
+    """How much of the program's timeout a failed attempt on its own thread has used up."""
+    is_answered: bool = False
+    error: LogMQError | None = None
+    """Why the broker refused `ack`, or refused to renew the lock."""
+
+    def __str__(self) -> str:
+        return f"job {self.partition}-{self.record.offset} of topic {self.topic}"
+
+    def decide(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Hold:
+        """Set the outcome, unless the attempt has one."""
+        if self.ack is None:
+            self.ack = Ack(self.topic, self.partition, [self.record.offset], outcome, self.token, delay_ms, reason)
+        return self
+
+    def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
+        """As `decide`, for a job that the program is still working on."""
+        if self.ack is None:
+            self.given_up_because = because
+        return self.decide(outcome, delay_ms, reason)
+
+
+class Exchange(Struct, eq=False):
+    """A request, and the jobs whose outcomes it carries."""
+
+    request: JobsRequest
+    holds: Sequence[Hold]
+    is_direct: bool
+
+
+class WorkerState:
+    """The state machine of a worker. The event loop and one direct caller may use it at the same time.
+
+    It has no lock, because a signal handler may interrupt that caller and then wait for the event loop. Instead, each
+    change of a collection is one atomic operation, and the methods in the last section are for the event loop only.
+    """
+
+    def __init__(self, plan: WorkPlan, first_take_id: int) -> None:
+        self.plan = plan
+        self.held: set[Hold] = set()
+        """The jobs whose locks have to be renewed."""
+        self.stock: deque[Hold] = deque()
+        """Held jobs that the program has not seen yet."""
+        self.pending: list[Hold] = []
+        """The jobs whose outcomes the event loop has to send."""
+        self.lost_takes: list[int] = []
+        """The ids of takes that may have locked jobs, but whose answers did not arrive."""
+        self.lock_ms = inf
+        """The shortest lock time so far."""
+        self.is_stopped = False
+        self._take_ids = itertools.count(first_take_id)
+        self._direct_take: TakeRequest | None = None
+        self._unwanted: deque[Hold] = deque()
+        self._shorter_locks_ms: deque[int] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the worker is running, and no outcome waits to be sent."""
+        return not (self.pending or self.is_stopped)
+
+    @property
+    def needs_settling(self) -> bool:
+        """Whether an answer may have left work for `settle`."""
+        return bool(self.is_stopped or self._unwanted or self._shorter_locks_ms)
+
+    # -- requests ----------------------------------------------------------------------------------------------------
+
+    def new_take(self, topics: Sequence[str], count: int, wait_s: float = 0) -> TakeRequest:
+        """A request for jobs. It also makes the broker return the jobs of lost takes."""
+        return TakeRequest(
+            topics=dict.fromkeys(topics),
+            worker=self.plan.name,
+            count_max=count,
+            wait_ms=ceil(wait_s * 1000),
+            lock_ms=self.plan.lock_ms,
+            id=next(self._take_ids),
+            unanswered=self.lost_takes[:UNANSWERED_TAKES_MAX],
+        )
+
+    def begin(self, holds: Sequence[Hold], take: TakeRequest | None, *, is_direct: bool = False) -> Exchange:
+        """Build a request with the outcomes of `holds`, and note that it is about to be sent."""
+        acks = []
+        for hold in holds:
+            assert hold.ack is not None
+            acks.append(hold.ack)
+            hold.send_count += 1
+        if is_direct:
+            self._direct_take = take
+        return Exchange(JobsRequest(self.plan.group, acks, take, keeps_locks=True), holds, is_direct)
+
+    def failed(self, exchange: Exchange, error: BaseException) -> None:
+        """Note that a request has failed as a whole, or that its sender was interrupted."""
+        may_have_arrived = is_in_doubt(error) or not isinstance(error, LogMQError)
+        for hold in exchange.holds:
+            if may_have_arrived:
+                hold.is_in_doubt = True
+            else:
+                hold.send_count -= 1
+
+        take = exchange.request.take
+        if take is not None and may_have_arrived and len(self.lost_takes) < UNANSWERED_TAKES_MAX:
+            self.lost_takes.append(take.id)
+        if exchange.is_direct:
+            self._direct_take = None
+
+    def answered(self, exchange: Exchange, response: JobsResponse) -> list[Hold]:
+        """Note the broker's answer. Returns the jobs in it, which are held from now on."""
+        for hold, refusal in zip(exchange.holds, response.refusals, strict=True):
+            # Closing the worker has sent this outcome again, which may be why it is refused. That answer decides.
+            is_overtaken = exchange.is_direct and hold.is_submitted and refusal is not None
+            if not is_overtaken:
+                self.conclude(hold, _error_of(hold, refusal))
+
+        take = exchange.request.take
+        if take is None:
+            return []
+        for take_id in take.unanswered:
+            if take_id in self.lost_takes:  # concurrent takes name the same ones
+                self.lost_takes.remove(take_id)
+
+        holds: list[Hold] = []
+        for taken in response.taken:
+            holds += self._unpack(taken)
+            if taken.lock_ms < self.lock_ms:
+                self._shorter_locks_ms.append(taken.lock_ms)
+        self.held.update(holds)
+        if exchange.is_direct:
+            self._direct_take = None
+        return holds
+
+    def conclude(self, hold: Hold, error: LogMQError | None) -> None:
+        """Note the final answer to a job's outcome."""
+        assert hold.ack is not None
+        hold.error = error
+        hold.is_answered = True  # after the error, since another thread may be watching
+        self.held.discard(hold)
+        hold.is_submitted = True
+        if error is not None and not hold.is_awaited and hold.ack.outcome is not Outcome.RETURN:
+            _log.warning("cannot acknowledge %s: %s", hold, error)
+
+    def _unpack(self, taken: Taken) -> list[Hold]:
+        """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
+        holds: list[Hold] = []
+        origin = RecordOrigin(taken.topic, taken.partition, 0)
+        count = 0
+        for position, header in batches.headers(taken.data):
+            problem = ""
+            try:
+                records = records_of(taken.data, position, header, origin)
+            except UnreadableBatch as error:
+                offsets = taken.offsets[count : count + header.record_count]
+                records = [Record(taken.topic, taken.partition, offset, None) for offset in offsets]
+                problem = f"its record batch cannot be decoded: {error.__cause__}"
+            for record in records:
+                hold = _hold_of(taken, taken.attempts[count], record)
+                count += 1
+                if problem:
+                    _log.error("rejected %s: %s", hold, problem)
+                    self._unwanted.append(hold.decide(Outcome.REJECT, None, problem))
+                else:
+                    holds.append(hold)
+        return holds
+
+    # -- the stock ---------------------------------------------------------------------------------------------------
+
+    def add_to_stock(self, holds: list[Hold]) -> None:
+        """Keep jobs for the program, unless the worker has stopped: that may have given them back already."""
+        if self.is_stopped:
+            self._unwanted.extend([hold.decide(Outcome.RETURN) for hold in holds])
+        else:
+            self.stock.extend(holds)
+
+    def next_in_stock(self) -> Hold | None:
+        """Remove the next job whose lock has not been lost from `stock`."""
+        try:
+            while (hold := self.stock.popleft()).error is not None:
+                self.held.discard(hold)
+        except IndexError:
+            return None
+        return hold
+
+    # -- for the event loop only -------------------------------------------------------------------------------------
+
+    def submit(self, hold: Hold) -> None:
+        """Make a job's outcome pending, unless that has been done."""
+        if not hold.is_submitted:
+            hold.is_submitted = True
+            self.held.discard(hold)
+            self.pending.append(hold)
+
+    def stop(self) -> None:
+        """Accept no more jobs. A direct take counts as lost, since its thread may be the one that waits for the end."""
+        self.is_stopped = True
+        if (take := self._direct_take) is not None:
+            self.lost_takes.append(take.id)
+
+    def settle(self) -> None:
+        """Submit the jobs that the program will never see, and update `lock_ms`."""
+        while self._unwanted:
+            self.submit(self._unwanted.popleft())
+        while self.is_stopped and (hold := self.next_in_stock()) is not None:
+            self.submit(hold.decide(Outcome.RETURN))
+        while self._shorter_locks_ms:
+            self.lock_ms = min(self.lock_ms, self._shorter_locks_ms.popleft())
+
+
+def _hold_of(taken: Taken, attempt: int, record: Record[Any]) -> Hold:
+    return Hold(
+        taken.topic, taken.partition, taken.token, taken.lock_ms, attempt, taken.attempts_max, taken.is_plain, record
+    )
+
+
+def _error_of(hold: Hold, refusal: EncodedError | None) -> LogMQError | None:
+    """The error for the broker's answer. It refuses a repeated DONE if the first one arrived, which is a success."""
+    if refusal is None:
+        return None
+    is_repeated_done = hold.send_count > 1 and hold.ack is not None and hold.ack.outcome is Outcome.DONE
+    if is_repeated_done and refusal.kinds[0] == JobFinished.__name__:
+        return None
+    return refusal_of(refusal.kinds, refusal.sentence)

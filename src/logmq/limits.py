@@ -812,6 +812,24 @@ CLUSTER_SEGMENT_SIZE = 64 * MIB
 CLUSTER_PACKED_EXTENTS = 64
 """Small extents of one log, one for each checkpoint, after which they are merged: each takes a request to read."""
 
+CLUSTER_TAIL_EXTENTS = 32
+"""Extents of a log that move into its index pages together. Until then, each checkpoint repeats them."""
+
+CLUSTER_PAGE_ENTRIES = 128
+"""Entries in a page of the index, of about 15 kB. Three levels, and so three requests, cover 2 TiB of one log."""
+
+CLUSTER_PAGE_CACHE_ENTRIES = 128 * 1024
+"""Entries of index pages kept in memory, about 60 MB: the paths to the old records of some hundred partitions."""
+
+CLUSTER_BLOCK_OBJECTS = 256
+"""Segments and pages that garbage collection lists together; a store returns up to 1,000 names for one request."""
+
+CLUSTER_MARKER_GRACE_S = 900.0
+"""How long a finished block is still listed, for writes that arrive late, such as those of a broker that was frozen."""
+
+CLUSTER_COLLECTED_MAX = 10_000
+"""Index entries after which a collection pauses, so that deleting a large topic does not hold up checkpoints."""
+
 CLUSTER_EVENTS_MAX = 100
 """Deaths, takeovers and the like that a broker remembers, for the console."""
 

@@ -27,7 +27,19 @@ from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, Throttled, Una
 from logmq.model import Format, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.records import BatchRecord, decode, encode
-from logmq.storage.cluster import maintenance, moves, outage, pipeline, plan, segments, store, takeover
+from logmq.storage.cluster import (
+    maintenance,
+    moves,
+    names,
+    outage,
+    pages,
+    paging,
+    pipeline,
+    plan,
+    segments,
+    store,
+    takeover,
+)
 from logmq.storage.cluster.formats import (
     BROKERS,
     CHECKPOINTS,
@@ -39,6 +51,7 @@ from logmq.storage.cluster.formats import (
     SEGMENTS,
     TOPICS,
     WAL,
+    Page,
     decode_head,
 )
 from logmq.storage.cluster.member import ClusterMember
@@ -102,6 +115,10 @@ def small_limits(random: Random) -> Iterator[None]:
         (moves, "CLUSTER_HANDOVER_LANES", random.choice([1, 8, 64])),
         (takeover, "_FIRST_READ", random.choice([16, 64 * 1024])),
         (takeover, "_PREFETCH", random.choice([1, 32])),
+        (paging, "CLUSTER_TAIL_EXTENTS", random.choice([1, 1, 4])),
+        (paging, "CLUSTER_PAGE_ENTRIES", random.choice([3, 16])),
+        (pages, "CLUSTER_PAGE_CACHE_ENTRIES", random.choice([20, 1_000])),
+        (names, "CLUSTER_BLOCK_OBJECTS", random.choice([16, 256])),
     ]
     before = [(module, name, getattr(module, name)) for module, name, _ in values]
     for module, name, value in values:
@@ -419,12 +436,22 @@ class Campaign:
         left = {name for name in self.world.objects if name.startswith((WAL, CHECKPOINTS, SEGMENTS, PACKS))}
         reachable |= {name for lane in lanes for name in lane.recent.values()}
         reachable |= {str(head.checkpoint) for head in store.leadership.heads.values()}
-        if forgotten := left - reachable:
-            self.ledger.violations.append(f"{len(forgotten)} objects were never collected: {min(forgotten)}")
+
+        def opens(page: Page) -> bool:
+            reachable.add(page.object)
+            return True
+
         for lane in lanes:
             for log_id, log in lane.logs.items():
-                if log.size != sum(extent.size for extent in log.extents):
+                await store.maintenance.paging.measure(log)
+                entries = [entry async for entry in store.pages.walk(log, opens=opens)]
+                reachable |= {entry.object for entry in entries if entry.object}
+                if log.size != sum(entry.size for entry in entries):
                     self.ledger.violations.append(f"log {log_id} has another size than its extents")
+        if forgotten := left - reachable:
+            self.ledger.violations.append(f"{len(forgotten)} objects were never collected: {min(forgotten)}")
+        if lost := reachable - left:
+            self.ledger.violations.append(f"{len(lost)} objects that are needed were deleted: {min(lost)}")
         known = {spec.log_id for spec in meta.specs()}
         if strays := {log_id for lane in lanes for log_id in lane.logs} - known:
             self.ledger.violations.append(f"logs that no topic has: {sorted(strays)}")

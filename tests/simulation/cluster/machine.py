@@ -97,7 +97,8 @@ class Machine:
             self.link.freeze()
             await asyncio.sleep(random.uniform(1, 15))
             self.link.thaw()
-        elif ending == "lose" and self.link is not None:  # it crashes between an object and its transaction
+        elif ending == "lose" and self.link is not None and not self.calm.is_set():
+            # it crashes between an object and its transaction
             self.link.loses_transactions = True
             await asyncio.wait([life], timeout=1)
         elif ending == "stop" and self.member is not None:

@@ -20,7 +20,6 @@ from logmq.storage.cluster.formats import (
     BROKERS,
     CHECKPOINTS,
     COUNTERS,
-    LANES,
     Head,
     decode_head,
     encode_head,
@@ -117,11 +116,11 @@ def others_are_not_asked_what_they_reach(patch: pytest.MonkeyPatch) -> None:
     """Objects are deleted although some leaders have yet to say what their lanes need."""
     whole = garbage._reach
 
-    async def reach(objects: Any, heads: Mapping[int, Head]) -> Any:
+    async def reach(checkpoints: Any, heads: Mapping[int, Head]) -> Any:
         reached: set[str] = set()
         given: dict[str, Mapping[str, int]] = {}
         for lane, head in heads.items():
-            found = await whole(objects, {lane: head})
+            found = await whole(checkpoints, {lane: head})
             if found is not None:
                 reached |= found[0]
                 given.update(found[1])
@@ -243,18 +242,15 @@ def producers_are_forgotten_by_their_own_clock(patch: pytest.MonkeyPatch) -> Non
 def the_heads_are_read_before_the_dead_are_known(patch: pytest.MonkeyPatch) -> None:
     """They are also read long before the objects are listed, so commits of a broker that died in between are missed."""
 
-    async def find(keys: Link, objects: LinkObjects) -> list[str] | None:
-        stored = await keys.under(LANES)
-        heads = {int(key.removeprefix(LANES)): decode_head(one.value) for key, one in stored.items()}
-        reach = await garbage._reach(objects, heads)
+    async def survey(keys: Link, objects: LinkObjects, pages: Any, kinds: Sequence[str]) -> garbage.Survey | None:
+        found = await whole(keys, objects, pages, kinds)
         await asyncio.sleep(20)
-        names = [name for kind in garbage._KINDS for name in await objects.names(kind)]
+        listed = {kind: await objects.names(kind) for kind in kinds}
         living = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
-        if reach is None:
-            return None
-        return [name for name in names if name not in reach[0] and garbage._is_over(name, reach[1], living)]
+        return found and replace(found, listed=listed, living=living)
 
-    patch.setattr(garbage, "find", find)
+    whole = garbage.survey
+    patch.setattr(garbage, "survey", survey)
 
 
 def a_lane_is_begun_with_old_knowledge_of_topics(patch: pytest.MonkeyPatch) -> None:

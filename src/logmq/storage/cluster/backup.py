@@ -44,6 +44,8 @@ from logmq.storage.cluster.formats import (
     MalformedObject,
 )
 from logmq.storage.cluster.locks import locked
+from logmq.storage.cluster.pages import Pages
+from logmq.storage.cluster.parallel import for_each
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, answered_within
 from logmq.storage.cluster.takeover import load
 from logmq.storage.cluster.view import announced
@@ -116,9 +118,12 @@ async def _backups_in(target: Objects) -> list[str]:
 async def _reached(objects: Objects, heads: Mapping[int, Head]) -> set[str]:
     """All objects that these lanes need, except their checkpoints."""
     names: set[str] = set()
+    pages = Pages(objects)
     try:
-        for lane in (await load(objects, heads)).values():
-            names.update(lane.objects(), lane.recent.values())
+        lanes = (await load(objects, heads)).values()
+        names.update(name for lane in lanes for name in lane.recent.values())
+        logs = [log for lane in lanes for log in lane.logs.values()]
+        await for_each(logs, lambda log: pages.visit_objects(log, names.add))
     except (ObjectMissing, MalformedObject) as error:
         raise StartupError(f"an object is missing or damaged ({error}): see logmq cluster verify") from error
     return names

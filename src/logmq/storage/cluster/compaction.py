@@ -22,10 +22,12 @@ from logmq.limits import CLUSTER_EXTENT_SIZE_MAX, MIB
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.model import Format, TopicPartition, TopicSettings
-from logmq.storage.cluster.formats import SEGMENTS, Extent
+from logmq.storage.cluster.formats import SEGMENTS, Entry, Extent, Page
 from logmq.storage.cluster.lane import LaneLog
+from logmq.storage.cluster.names import ObjectWriter
+from logmq.storage.cluster.paging import Paging
 from logmq.storage.cluster.partitions import Partitions
-from logmq.storage.cluster.segments import Put, joined, read_extents
+from logmq.storage.cluster.segments import joined, read_extents
 from logmq.storage.cluster.services.services import Objects
 from logmq.storage.compaction.due import Compacted, SealedPart, due
 from logmq.storage.compaction.outdated import Outdated, aborted_in
@@ -51,8 +53,8 @@ class CheckpointState(Struct, frozen=True):
     lock: asyncio.Lock
     """Held while one is in progress."""
     write: Callable[[], Awaitable[None]]
-    next_name: Callable[[str], str]
-    """The name of the next object of a kind."""
+    writer: ObjectWriter
+    paging: Paging
     note_change: Callable[[], None]
     """Forces the next checkpoint to be written even if there are no commits."""
 
@@ -64,7 +66,6 @@ class ClusterCompaction:
         self,
         partitions: Partitions,
         objects: Objects,
-        put: Put,
         checkpoints: CheckpointState,
         clock: Clock,
         metrics: StorageMetrics,
@@ -73,7 +74,7 @@ class ClusterCompaction:
         """`stable_offset` is where a partition's undecided transactions or held records begin, or its end."""
         self._partitions = partitions
         self._objects = objects
-        self._put = put
+        self._pages = checkpoints.paging.pages
         self._checkpoints = checkpoints
         self._clock = clock
         self._stable_offset = stable_offset
@@ -138,7 +139,11 @@ class ClusterCompaction:
         """One round; returns whether one was due. Raises: LogMQError."""
         log, settings, now_ms = self._partitions.log(spec), spec.settings, self._clock.now_ms()
         compacted = log.compacted or Compacted()
-        closed = _closed(log, settings, compacted.next_offset, self._stable_offset(spec.partition), now_ms)
+        stable_offset = self._stable_offset(spec.partition)
+        outline = await self._outline(
+            log, [compacted.next_offset, stable_offset], now_ms - settings.min_compaction_lag_ms
+        )
+        closed = _closed(outline, settings, compacted.next_offset, stable_offset, now_ms)
         parts = due(list(closed), compacted, settings, now_ms)
         if not parts:
             return False
@@ -158,10 +163,32 @@ class ClusterCompaction:
         _log.info("compacted", extra={"partition": str(spec.partition), "freed_bytes": size - log.size})
         return True
 
+    async def _outline(self, log: LaneLog, offsets: Sequence[int], time_ms: int) -> list[Entry]:
+        """The log in few entries: pages are opened only at its start, at these offsets, at this time, and at gaps."""
+        borders = [log.start_offset, *offsets]
+
+        def opens(page: Page) -> bool:
+            has_border = any(page.first_offset < offset < page.next_offset for offset in borders)
+            return has_border or page.earliest_ms <= time_ms < page.timestamp_ms or page.totals.gap_count > 0
+
+        return [entry async for entry in self._pages.walk(log, opens=opens)]
+
+    async def _extents(self, spec: LogSpec, log: LaneLog, offset: int, size: int) -> list[Extent]:
+        """The extents from `offset` on, with more than `size` bytes and up to the end of a segment. Raises: Damaged."""
+        found: list[Extent] = []
+        async for entry in self._pages.walk(log, offset):
+            if isinstance(entry, Page):
+                raise Damaged(str(spec.partition), entry.first_offset, entry.next_offset, "in the object store")
+            found.append(entry)
+            size -= entry.size
+            if size < 0 and entry.next_offset == entry.segment_offsets[1]:
+                break
+        return found
+
     async def _collect(self, spec: LogSpec, log: LaneLog, outdated: Outdated, end: int) -> None:
         """Look at the keys of all records up to `end`, or as many as fit."""
         offset = outdated.next_offset
-        while run := _run_from(log, offset, end, CLUSTER_EXTENT_SIZE_MAX):
+        while run := _run_of(await self._extents(spec, log, offset, CLUSTER_EXTENT_SIZE_MAX), end):
             pieces = await self._read(spec, run)
             if not await in_thread(_add, outdated, _stored(run, pieces)):
                 return
@@ -172,18 +199,19 @@ class ClusterCompaction:
         async with self._checkpoints.lock:
             if self._partitions.log(spec) is not log:
                 raise NotLeader(str(spec.partition))
-            run = _whole_objects_from(log, remains.reached, end)
+            run = _whole_objects_of(await self._extents(spec, log, remains.reached, RUN_SIZE), end)
             if not run or run[0].first_offset != remains.reached:
                 return False  # trimmed or merged meanwhile
-            pieces, name = await self._read(spec, run), self._checkpoints.next_name(SEGMENTS)
+            pieces = await self._read(spec, run)
+            name = self._checkpoints.writer.segment_name(spec.log_id, run[0].first_offset, run[-1].next_offset)
             count = sum([extent.next_offset <= end for extent in run])
             made = await in_thread(_rewrite, remains, run[:count], pieces[:count], name, self._pace)
             size = sum([extent.size for extent, _ in made])
             if not remains.has_removed and size >= sum([extent.size for extent in run[:count]]):
                 return True
             made += joined(run[count:], pieces[count:], name, size)
-            await self._put(name, b"".join([data for _, data in made]))
-            if not log.replace(run, [extent for extent, _ in made]):
+            await self._checkpoints.writer.put(name, b"".join([data for _, data in made]))
+            if not await self._checkpoints.paging.replace(spec.log_id, log, run, [extent for extent, _ in made]):
                 return False
             self._partitions.cache.move(run, made)
             self._checkpoints.note_change()
@@ -198,45 +226,44 @@ class ClusterCompaction:
 
 
 def _closed(
-    log: LaneLog, settings: TopicSettings, compacted: int, stable_offset: int, now_ms: int
+    entries: Sequence[Entry], settings: TopicSettings, compacted: int, stable_offset: int, now_ms: int
 ) -> Iterator[SealedPart]:
-    """The extents, divided as segments would be, and at the offset `compacted`.
+    """The entries of a log, divided as segments would be, and at the offset `compacted`.
 
     The last part may still grow, so it only counts once it is old.
     """
     first, size = 0, 0
-    for number, extent in enumerate(log.extents):
-        if not extent.size or extent.next_offset > stable_offset:  # offsets without records, or undecided ones
+    for number, entry in enumerate(entries):
+        if not entry.size or entry.next_offset > stable_offset:  # offsets without records, or undecided ones
             return
-        size += extent.size
-        began = log.extents[first]
-        age_ms = (extent.timestamp_ms if number + 1 < len(log.extents) else now_ms) - began.timestamp_ms
-        ends_compacted = extent.first_offset < compacted <= extent.next_offset
+        size += entry.size
+        began = entries[first]
+        age_ms = (entry.timestamp_ms if number + 1 < len(entries) else now_ms) - began.earliest_ms
+        ends_compacted = entry.first_offset < compacted <= entry.next_offset
         if ends_compacted or size >= settings.segment_size_max_bytes or age_ms >= settings.segment_age_max_ms:
-            yield SealedPart(began.first_offset, extent.next_offset, size, began.timestamp_ms, extent.timestamp_ms)
+            yield SealedPart(began.first_offset, entry.next_offset, size, began.earliest_ms, entry.timestamp_ms)
             first, size = number + 1, 0
 
 
-def _run_from(log: LaneLog, offset: int, end: int, size_max: int) -> list[Extent]:
-    """The extents from `offset` on that are whole before `end`: at least one, if there is one."""
+def _run_of(extents: Sequence[Extent], end: int) -> list[Extent]:
+    """The first extents that are whole before `end`: at least one, if there is one."""
     run: list[Extent] = []
     size = 0
-    for extent in log.extents[log.find(offset) :]:
+    for extent in extents:
         size += extent.size
-        if extent.next_offset > end or not extent.size or (run and size > size_max):
+        if extent.next_offset > end or not extent.size or (run and size > CLUSTER_EXTENT_SIZE_MAX):
             break
         run.append(extent)
     return run
 
 
-def _whole_objects_from(log: LaneLog, offset: int, end: int) -> list[Extent]:
-    """The extents from `offset` on that are replaced together. They reach beyond `end` only to complete a segment.
+def _whole_objects_of(extents: Sequence[Extent], end: int) -> list[Extent]:
+    """The first extents, which are replaced together. They reach beyond `end` only to complete a segment.
 
     If a segment were replaced in part, it would keep the removed records for as long as the rest is needed.
     """
     run: list[Extent] = []
     size = 0
-    extents = log.extents[log.find(offset) :]
     for _, group in groupby(extents, lambda one: one.object if one.object.startswith(SEGMENTS) else one.first_offset):
         together = list(group)
         size += sum([extent.size for extent in together])

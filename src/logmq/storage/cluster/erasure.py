@@ -5,15 +5,16 @@
     segments/, of a single log       if the log starts inside it
 
 So from time to time each leader moves all records of its logs out of both. They go into segments, where they stay:
-nothing else leaves a part of a segment unused, as compaction replaces whole ones. Nothing needs to be remembered, and a
-cluster in which nothing is written or deleted has no work. As with compaction, the old objects remain valid until a
-checkpoint names the new ones.
+nothing else leaves a part of a segment unused, as compaction replaces whole ones. Extents in index pages are not
+searched: the few that have to move are listed beside the root. A cluster in which nothing is written or deleted has no
+work. As with compaction, the old objects remain valid until a checkpoint names the new ones.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container
+from bisect import bisect_right
+from collections.abc import Container, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -25,9 +26,9 @@ from logmq.model import Format
 from logmq.storage.cluster import compaction
 from logmq.storage.cluster.compaction import RUN_SIZE, CheckpointState
 from logmq.storage.cluster.formats import SEGMENTS, Extent
-from logmq.storage.cluster.lane import LaneLog
+from logmq.storage.cluster.lane import LaneLog, is_shared
 from logmq.storage.cluster.partitions import Partitions
-from logmq.storage.cluster.segments import Limits, Put, is_small, joined, limits_of, read_extents
+from logmq.storage.cluster.segments import Limits, is_small, joined, limits_of, read_extents
 from logmq.storage.cluster.services.services import Objects
 from logmq.storage.compaction.start import from_start
 from logmq.storage.engine import LogSpec
@@ -47,14 +48,12 @@ class ClusterErasure:
         self,
         partitions: Partitions,
         objects: Objects,
-        put: Put,
         checkpoints: CheckpointState,
         clock: Clock,
         checkpoint_interval_ms: int,
     ) -> None:
         self._partitions = partitions
         self._objects = objects
-        self._put = put
         self._checkpoints = checkpoints
         self._clock = clock
         self._interval_s = checkpoint_interval_ms / 1000
@@ -91,14 +90,37 @@ class ClusterErasure:
     async def _erase(self, spec: LogSpec) -> None:
         """Move a log's records, one run at a time. Raises: NotLeader, PartitionUnreadable, Unavailable."""
         log, limits = self._partitions.log(spec), limits_of(spec.settings)
-        offset, end, leaving = log.start_offset, log.next_offset, _partly_unused(log)
+        offset = log.start_offset
+        end = log.next_offset
+        async with self._checkpoints.lock:
+            await self._note_first_segment(log)
+            leaving = log.partly_unused()
         while offset < end:
             async with self._checkpoints.lock:
-                run = _next_run(log, offset, leaving, limits)
+                leaving |= {extent.object for extent in log.unerased}
+                run = _next_run(log.unerased, offset, leaving, limits) or _next_run(
+                    log.extents, offset, leaving, limits
+                )
                 if not run or self._partitions.log(spec) is not log:
-                    return
+                    break
                 await self._move(spec, log, run)
             offset = run[-1].next_offset
+        log.erasure_end = end
+
+    async def _note_first_segment(self, log: LaneLog) -> None:
+        """If the log starts inside a segment that is indexed in pages, list the rest of that segment as unerased."""
+        paging = self._checkpoints.paging
+        await paging.measure(log)
+        first = log.first_extent
+        if log.paged is None or first is None or not first.size or not (first.position or log.is_cut(first)):
+            return
+        end = min(first.segment_offsets[1], log.paged.root.next_offset)
+        unerased = {extent.first_offset: extent for extent in log.unerased}
+        async for entry in paging.pages.walk(log, opens=lambda page: page.first_offset < end):
+            if isinstance(entry, Extent) and entry.object == first.object and entry.first_offset < end:
+                unerased[entry.first_offset] = entry
+        if log.paged is not None:  # else all of them were trimmed meanwhile
+            log.set_paged(replace(log.paged, unerased=[unerased[offset] for offset in sorted(unerased)]))
 
     async def _move(self, spec: LogSpec, log: LaneLog, run: list[Extent]) -> None:
         pieces = await read_extents(self._objects, self._partitions.cache, run)
@@ -112,44 +134,33 @@ class ClusterErasure:
             is_quick = spec.format is Format.PLAIN
             offset, pieces[0] = from_start(*cut) if is_quick else await compaction.in_thread(from_start, *cut)
             kept[0] = replace(run[0], first_offset=offset, size=len(pieces[0]))
-        name = self._checkpoints.next_name(SEGMENTS)
+        name = self._checkpoints.writer.segment_name(spec.log_id, run[0].first_offset, run[-1].next_offset)
         made = [one for one in joined(kept, pieces, name, 0) if one[0].size]
         if made:
-            await self._put(name, b"".join([data for _, data in made]))
-        if log.replace(run, [extent for extent, _ in made]):
+            await self._checkpoints.writer.put(name, b"".join([data for _, data in made]))
+        if await self._checkpoints.paging.replace(spec.log_id, log, run, [extent for extent, _ in made]):
             self._partitions.cache.move(run, made)
             self._checkpoints.note_change()
             if run[0].first_offset < start_offset:
                 log.erased_before = start_offset
 
 
-def _partly_unused(log: LaneLog) -> set[str]:
-    """The objects in which the log starts, or in which its extents do not follow each other from the beginning."""
-    ends: dict[str, int] = {}
-    found: set[str] = set()
-    for extent in log.extents:
-        is_cut = extent.first_offset < log.start_offset != log.erased_before
-        if is_cut or extent.position != ends.get(extent.object, 0):
-            found.add(extent.object)
-        ends[extent.object] = extent.position + extent.size
-    return found
-
-
-def _next_run(log: LaneLog, offset: int, leaving: Container[str], limits: Limits) -> list[Extent]:
+def _next_run(extents: Sequence[Extent], offset: int, leaving: Container[str], limits: Limits) -> list[Extent]:
     """The next adjacent extents from `offset` on that have to move.
 
     A small segment directly before them moves too, or a quiet log would get another object with each pass.
     """
     run: list[Extent] = []
     size = 0
-    for number in range(log.find(offset), len(log.extents)):
-        extent = log.extents[number]
-        has_to_move = extent.size and (extent.object in leaving or not extent.object.startswith(SEGMENTS))
-        if run and not (has_to_move and size < RUN_SIZE and limits.allow(run[0], size, extent)):
+    for number in range(bisect_right(extents, offset, key=lambda one: one.next_offset), len(extents)):
+        extent = extents[number]
+        before = extents[number - 1]
+        is_adjacent = before.next_offset == extent.first_offset
+        has_to_move = extent.object in leaving or is_shared(extent)
+        if run and not (has_to_move and is_adjacent and size < RUN_SIZE and limits.allow(run[0], size, extent)):
             break
         if has_to_move:
-            before = log.extents[number - 1]
-            is_alone = number and not before.position and before.object.startswith(SEGMENTS)
+            is_alone = is_adjacent and not before.position and before.object.startswith(SEGMENTS)
             if not run and is_alone and is_small(before) and limits.allow(before, before.size, extent):
                 run, size = [before], before.size
             run.append(extent)

@@ -18,7 +18,8 @@ In the object store:
 
     wal/<incarnation>/<number>         one commit, with the records for all lanes that the incarnation leads
     checkpoints/<incarnation>/<number> lanes that the incarnation led, each in its state after some commit
-    segments/<incarnation>/<number>    bytes of one log, collected from many commits
+    segments/<incarnation>/...         bytes of one log, collected from many commits, and index pages; see names.py
+    unswept/<incarnation>/<block>      marks segments that garbage collection has yet to look at
     packs/<incarnation>/<number>       bytes of many small logs, collected from many commits
     cluster                            the cluster that the objects belong to, see identity.py
     acknowledged/<incarnation>/<number>    what the keys must know, see acknowledged.py
@@ -26,7 +27,7 @@ In the object store:
     probe/<name>                       exists for a moment, to test whether the store can be written
 
 An incarnation is one start of a broker. It numbers its objects, so no name is used twice. The objects of `wal/` and
-`checkpoints/`:
+`checkpoints/`, and pages:
 
     +-------+-------------+------------+-----------------+------+
     | magic | header size | header crc | header, msgpack | body |
@@ -35,12 +36,13 @@ An incarnation is one start of a broker. It numbers its objects, so no name is u
 
               magic          header            body
     wal/      LMQ1 or LMQ2   list of Section   the bytes of each log's records, one after another
-    checkpo.. LMC1 or LMC2   Checkpoint        a LaneSnapshot in msgpack for each lane, one after another
+    checkpo.. LMC1 to LMC3   LanesCheckpoint   a LaneSnapshot in msgpack for each lane, one after another
+    page      LMI1           list of Extent    none; above level 0 the header is a list of Page
 
 The 2 stands for objects with transactions. Earlier versions of LogMQ refuse to read them: they would show undecided and
-aborted records, and forget which ones these are.
+aborted records, and forget which ones these are. LMC3 is a checkpoint of format 3, with or without transactions.
 
-Only the chain head -> object -> previous object -> ... -> checkpoint defines what a lane contains.
+Only the chain head -> object -> previous object -> ... -> checkpoint -> pages defines what a lane contains.
 Integers are big-endian, checksums are CRC32C.
 """
 
@@ -74,8 +76,9 @@ FIRST_LANE = 0
 """Its leader does the work that only one broker of the cluster should do."""
 
 _MAGICS = (b"LMQ1", b"LMQ2")
-_CHECKPOINT_MAGICS = (b"LMC1", b"LMC2")
+_CHECKPOINT_MAGICS = (b"LMC1", b"LMC2", b"LMC3")
 """The first is for objects without transactions."""
+_PAGE_MAGIC = b"LMI1"
 _PREFIX = struct.Struct(">4sII")
 PREFIX_SIZE = _PREFIX.size
 
@@ -96,6 +99,7 @@ WAL = "wal/"
 CHECKPOINTS = "checkpoints/"
 SEGMENTS = "segments/"
 PACKS = "packs/"
+UNSWEPT = "unswept/"
 ACKNOWLEDGED = "acknowledged/"
 PROBES = "probe/"
 
@@ -116,7 +120,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     checkpoint: str | None = None
 
 
-class Extent(msgspec.Struct, frozen=True, array_like=True):
+class Extent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Adjacent records of one log in an object, with the offsets `[first_offset, next_offset)`.
 
     An extent without bytes, and without an object, stands for offsets that the log skipped.
@@ -129,6 +133,79 @@ class Extent(msgspec.Struct, frozen=True, array_like=True):
     size: int
     crc: int
     timestamp_ms: int
+    span: tuple[int, int] | None = None
+    """The first and next offset of its whole segment, if that has other extents too. Older versions ignore it."""
+
+    @property
+    def segment_offsets(self) -> tuple[int, int]:
+        """The first and next offset within which all extents of its segment lie."""
+        return self.span or (self.first_offset, self.next_offset)
+
+    @property
+    def earliest_ms(self) -> int:
+        """As `Page.earliest_ms`."""
+        return self.timestamp_ms
+
+
+class Totals(msgspec.Struct, frozen=True, array_like=True):
+    """Sums over a part of a log's index."""
+
+    size: int = 0
+    """Bytes of records."""
+    extent_count: int = 0
+    gap_count: int = 0
+    """Extents without bytes."""
+    object_count: int = 0
+    """Segments and pages."""
+
+
+class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Refers to the object that indexes the offsets `[first_offset, next_offset)` of a log, see pages.py."""
+
+    first_offset: int
+    next_offset: int
+    object: str
+    object_size: int
+    crc: int
+    """Of the whole object."""
+    level: int
+    """0 if the object lists extents; otherwise it lists pages of the level below."""
+    earliest_ms: int
+    timestamp_ms: int
+    """The lowest and the highest `timestamp_ms` of the extents below it."""
+    totals: Totals
+    date_change_count: int
+    """How many of the log's `date_changes` the times in the object already include."""
+
+    @property
+    def size(self) -> int:
+        """Bytes of the records below it, as `Extent.size`."""
+        return self.totals.size
+
+
+Entry = Extent | Page
+
+
+class DateChange(msgspec.Struct, frozen=True, array_like=True):
+    """The system clock was moved by `change_ms`, to `now_ms`. Times in older pages follow it when they are read."""
+
+    change_ms: int
+    now_ms: int
+    floor_ms: int
+    """No time is moved back further than this, so that times keep their order."""
+
+
+class PagedIndex(msgspec.Struct, frozen=True, array_like=True):
+    """The part of a log's index that is in pages, with all that periodic work needs to know without reading them."""
+
+    root: Page
+    totals: Totals
+    """Those of the root without what was trimmed; they may be too high while `first` is None."""
+    first: Extent | None
+    """The extent in which the log starts; None from a trim until it has been looked up."""
+    unerased: list[Extent]
+    """The extents that erasure has yet to move, in order. They include all that are not in segments."""
+    date_changes: list[DateChange]
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True):
@@ -195,6 +272,8 @@ class LogSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """See `Producers.decisions`; empty in objects of older versions."""
     compacted: Compacted | None = None
     """None if it was never compacted, and in objects of older versions, which ignore the field."""
+    paged: PagedIndex | None = None
+    """The index of the records before `extents`; always None in format 2."""
 
 
 class LaneSnapshot(msgspec.Struct, frozen=True, array_like=True):
@@ -215,7 +294,7 @@ class CheckpointLane(msgspec.Struct, frozen=True, array_like=True):
     size: int
     crc: int
     objects: list[str]
-    """The objects that hold the lane's records."""
+    """The objects that the snapshot names. The lane also needs the segments and pages below its root pages."""
 
 
 class LanesCheckpoint(msgspec.Struct, frozen=True, array_like=True):
@@ -226,6 +305,7 @@ class LanesCheckpoint(msgspec.Struct, frozen=True, array_like=True):
     """The highest number that the incarnation had used for an object of each kind before it read the first lane."""
     under_way: list[str]
     """The objects of commits that were in progress at that moment."""
+    format: int = OLDEST_FORMAT
 
 
 class MalformedObject(Exception):
@@ -235,6 +315,8 @@ class MalformedObject(Exception):
 _HEAD = msgspec.msgpack.Decoder(Head)
 _SECTIONS = msgspec.msgpack.Decoder(list[Section])
 _CHECKPOINT = msgspec.msgpack.Decoder(LanesCheckpoint)
+_EXTENTS = msgspec.msgpack.Decoder(list[Extent])
+_PAGES = msgspec.msgpack.Decoder(list[Page])
 _SNAPSHOT = msgspec.msgpack.Decoder(LaneSnapshot)
 
 
@@ -277,7 +359,7 @@ def _with_prefix(magic: bytes, header: bytes) -> bytes:
 
 def header_size(start: bytes) -> int:
     """The size of an object's header, from the object's first bytes. Raises: MalformedObject."""
-    if len(start) < PREFIX_SIZE or start[:4] not in (*_MAGICS, *_CHECKPOINT_MAGICS):
+    if len(start) < PREFIX_SIZE or start[:4] not in (*_MAGICS, *_CHECKPOINT_MAGICS, _PAGE_MAGIC):
         raise MalformedObject("neither an object of the log nor a checkpoint")
     return int(_PREFIX.unpack_from(start)[1])
 
@@ -300,7 +382,8 @@ def encode_checkpoint(
     checkpoint: LanesCheckpoint, snapshots: Sequence[bytes], *, has_transactions: bool = False
 ) -> bytes:
     """An object of `checkpoints/`. `snapshots` are encoded, in the order of `checkpoint.lanes`."""
-    header = _with_prefix(_CHECKPOINT_MAGICS[has_transactions], msgspec.msgpack.encode(checkpoint))
+    magic = _CHECKPOINT_MAGICS[has_transactions if checkpoint.format == OLDEST_FORMAT else -1]
+    header = _with_prefix(magic, msgspec.msgpack.encode(checkpoint))
     return b"".join((header, *snapshots))
 
 
@@ -308,6 +391,19 @@ def decode_checkpoint(start: bytes) -> tuple[LanesCheckpoint, int]:
     """A checkpoint's header, and where the object's body begins. Raises: MalformedObject."""
     header, body = _header(start, _CHECKPOINT_MAGICS)
     return _CHECKPOINT.decode(header), body
+
+
+def encode_page(entries: Sequence[Entry]) -> bytes:
+    """The object of a page."""
+    return _with_prefix(_PAGE_MAGIC, msgspec.msgpack.encode(entries))
+
+
+def decode_page(data: bytes, page: Page) -> Sequence[Entry]:
+    """The entries in the object of a page. Raises: MalformedObject."""
+    if crc32c(data) != page.crc:
+        raise MalformedObject(f"{page.object} does not match its checksum")
+    header, _ = _header(data, [_PAGE_MAGIC])
+    return _PAGES.decode(header) if page.level else _EXTENTS.decode(header)
 
 
 def encode_snapshot(snapshot: LaneSnapshot) -> bytes:

@@ -14,12 +14,13 @@ from logmq.model import TopicPartition
 from logmq.storage.cluster import backup, garbage, restoring
 from logmq.storage.cluster.acknowledged import check_keys, is_outdated
 from logmq.storage.cluster.catalog import heads_in, list_catalogs, location_of, metadata_in, read_catalog
-from logmq.storage.cluster.formats import LANE_COUNT, TOPICS, Extent, Head, MalformedObject, lane_of
+from logmq.storage.cluster.formats import LANE_COUNT, TOPICS, Extent, Head, MalformedObject, Page, lane_of
 from logmq.storage.cluster.identity import ForeignObjects, check, check_marked
-from logmq.storage.cluster.lane import Lane
+from logmq.storage.cluster.lane import Lane, LaneLog
 from logmq.storage.cluster.meta import topics_in
 from logmq.storage.cluster.missing import ranges
 from logmq.storage.cluster.overview import overview, with_contents
+from logmq.storage.cluster.pages import Pages, placeholder
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout, StoredValue
 from logmq.storage.cluster.takeover import load
@@ -193,7 +194,7 @@ async def _damage(objects: Objects, heads: Mapping[int, Head], names: Mapping[in
             )
             continue
         for log_id, log in lane.logs.items():
-            checks = [(extent, await _wrong(objects, extent)) for extent in log.extents]
+            checks = await _check(objects, log)
             findings += [
                 f"{names.get(log_id, 'no topic')} (log {log_id}), offsets {one.first_offset} to {one.next_offset}:"
                 f" {one.reason}; the next readable offset is {one.next_offset}"
@@ -201,6 +202,19 @@ async def _damage(objects: Objects, heads: Mapping[int, Head], names: Mapping[in
             ]
             checked += log.size
     return findings, checked
+
+
+async def _check(objects: Objects, log: LaneLog) -> list[tuple[Extent, str | None]]:
+    """The extents that cannot be read, each with the reason, and the first good one after them with None."""
+    checks: list[tuple[Extent, str | None]] = []
+    async for entry in Pages(objects).walk(log):
+        if isinstance(entry, Page):
+            checks.append((placeholder(entry, log), f"the index page {entry.object} is missing or damaged"))
+            continue
+        reason = await _wrong(objects, entry)
+        if reason is not None or (checks and checks[-1][1] is not None):
+            checks.append((entry, reason))
+    return checks
 
 
 async def _load(objects: Objects, heads: Mapping[int, Head]) -> dict[int, Lane | Exception]:

@@ -13,9 +13,12 @@ from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_HANDOVER_MERGE_SIZE
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.storage.cluster import garbage
+from logmq.storage.cluster.collector import Collector
 from logmq.storage.cluster.formats import (
     CHECKPOINTS,
     FIRST_LANE,
+    FORMAT,
+    OLDEST_FORMAT,
     PACKS,
     SEGMENTS,
     WAL,
@@ -26,13 +29,18 @@ from logmq.storage.cluster.formats import (
     lane_of,
 )
 from logmq.storage.cluster.identity import ForeignObjects
-from logmq.storage.cluster.lane import Lane, LaneLog
+from logmq.storage.cluster.lane import Lane
 from logmq.storage.cluster.leadership import Leadership
+from logmq.storage.cluster.names import ObjectWriter
+from logmq.storage.cluster.pages import Pages
+from logmq.storage.cluster.paging import Paging
+from logmq.storage.cluster.parallel import for_each
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.pipeline import Pipeline
-from logmq.storage.cluster.plan import AHEAD_MAX_MS
+from logmq.storage.cluster.retention import retained_from
 from logmq.storage.cluster.segments import SegmentMerge, is_small
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout
+from logmq.storage.cluster.upgrade import FormatGate
 from logmq.storage.engine import HeldFrom, LogSpec, unheld_end
 
 _log = logger(__name__)
@@ -47,6 +55,8 @@ class ClusterMaintenance:
         leadership: Leadership,
         pipeline: Pipeline,
         objects: Objects,
+        pages: Pages,
+        gate: FormatGate,
         config: Config,
         clock: Clock,
         metrics: StorageMetrics,
@@ -59,7 +69,10 @@ class ClusterMaintenance:
         self.checkpoint_size = 0
         self.object_count = 0
         """Objects that this broker's lanes needed at its last checkpoint."""
-        self.objects_collected = 0
+        self.writer = ObjectWriter(leadership.incarnation, pipeline.put, gate)
+        self.paging = Paging(pages, self.writer)
+        self.collector = Collector(leadership.keys, objects, pages, clock)
+        self._gate = gate
         self._partitions = partitions
         self._leadership = leadership
         self._pipeline = pipeline
@@ -67,12 +80,11 @@ class ClusterMaintenance:
         self._config = config
         self._clock = clock
         self._metrics = metrics
-        self._number = 0
         self._has_moved = False
         """Whether extents were replaced since the last checkpoint of all lanes."""
         self._due = clock.monotonic() + config.checkpoint_interval_ms / 1000
-        self._covered: dict[int, tuple[int, str]] = {}
-        """For each lane, the term and name of the last checkpoint that this broker wrote."""
+        self._covered: dict[int, tuple[int, str, int]] = {}
+        """For each lane, the term, name and format of the last checkpoint that this broker wrote."""
         self._collected: object = None
         """The result of `garbage.causes` at the last collection."""
         self.lock = asyncio.Lock()
@@ -85,6 +97,7 @@ class ClusterMaintenance:
         async with self.lock:
             if change_ms := self._date_changes.take():
                 await self._follow_date(change_ms)
+            await self._measure()
             await self._retain()
             self._expire()
             due = self._clock.monotonic() >= self._due
@@ -92,6 +105,7 @@ class ClusterMaintenance:
                 await self._checkpoint(merge=True)
             if due:
                 self._due = self._clock.monotonic() + self._config.checkpoint_interval_ms / 1000
+            if due or self.collector.has_more:
                 await self._collect()
 
     async def checkpoint(self, lanes: Collection[int] | None = None) -> None:
@@ -119,13 +133,17 @@ class ClusterMaintenance:
         self._has_moved = True
 
     def _has_changes(self) -> bool:
-        """Whether there is anything new for a checkpoint: commits, extents, or lanes that were taken over."""
+        """Whether there is anything new for a checkpoint: commits, extents, lanes taken over, or a new format."""
         is_covered = all(self._is_covered(lane) for lane in self._partitions.lanes)
         return self._has_moved or self.has_commits() or not is_covered
 
     def _is_covered(self, lane: int) -> bool:
         head = self._leadership.heads.get(lane)
-        return head is None or self._covered.get(lane) == (head.term, head.checkpoint)
+        return head is None or self._covered.get(lane) == (head.term, head.checkpoint, self._format)
+
+    @property
+    def _format(self) -> int:
+        return FORMAT if self._gate.is_open else OLDEST_FORMAT
 
     async def _follow_date(self, change_ms: int) -> None:
         """Move all stored times by what the clock was moved, so that ages remain the time that has passed."""
@@ -138,18 +156,30 @@ class ClusterMaintenance:
             await asyncio.sleep(0)  # let other tasks run after each lane
         await self._checkpoint(merge=False)
 
+    async def _measure(self) -> None:
+        logs = (log for lane in self._partitions.lanes.values() for log in lane.logs.values())
+        await for_each([log for log in logs if log.paged is not None and log.paged.first is None], self.paging.measure)
+
     async def _retain(self) -> None:
-        trims: dict[int, int] = {}
+        expired: list[tuple[LogSpec, int]] = []
         for spec in self._partitions.specs():
-            lane = lane_of(spec.log_id)
-            if spec.settings.has_retention and lane in self._partitions.lanes and self._pipeline.is_open(lane):
+            if spec.settings.has_retention and self._pipeline.is_open(lane_of(spec.log_id)):
+                log = self._partitions.log(spec)
+                start = await retained_from(self.paging.pages, log, spec.settings, self._clock.now_ms())
+                if start > log.start_offset:
+                    expired.append((spec, start))
+
+        trims: dict[int, int] = {}
+        for spec, start in expired:
+            # While pages were read, the lane may have been handed over, or the retention raised.
+            if self._pipeline.is_open(lane_of(spec.log_id)) and self._partitions.get(spec.partition) == spec:
                 log = self._partitions.log(spec)
                 end = unheld_end(self.held_from, spec.partition, log.stable_end)
-                start = min(retained_from(log, spec, self._clock.now_ms()), end)
-                if start > log.start_offset:
-                    trims[spec.log_id] = start
+                if end > log.start_offset:
+                    trims[spec.log_id] = min(start, end)
         if trims:
             await self._pipeline.change(trims=trims)
+            await self._measure()
 
     def _expire(self) -> None:
         if self._clock.monotonic() < self._producers_kept_until:
@@ -166,10 +196,11 @@ class ClusterMaintenance:
         covered = self.commits if merge and only is None else 0
         if merge:
             settings = {spec.log_id: spec.settings for spec in self._partitions.specs()}
-            await SegmentMerge(
-                lanes, self._partitions.cache, self._objects, self._pipeline.put, self.next_name, settings
-            ).run()  # fmt: skip
-        given = dict.fromkeys((CHECKPOINTS, SEGMENTS, PACKS), self._number) | {WAL: self._pipeline.last_object_number}
+            await SegmentMerge(lanes, self._partitions.cache, self._objects, self.writer, settings).run()
+        if merge and only is None and self._gate.is_open:
+            await self.paging.shorten_tails(lanes)
+        given = dict.fromkeys((CHECKPOINTS, SEGMENTS, PACKS), self.writer.last_number)
+        given[WAL] = self._pipeline.last_object_number
         under_way = sorted(self._pipeline.names())
         made: list[_Snapshot] = []
         for lane in lanes:
@@ -179,8 +210,8 @@ class ClusterMaintenance:
                 data, has_transactions = encode_snapshot(snapshot), any(log.transactions for log in snapshot.logs)
                 made.append(_Snapshot(lane, head.term, lane.commit_number, lane.objects(), data, has_transactions))
                 await asyncio.sleep(0)  # let other tasks run after each lane
-        name = self.next_name(CHECKPOINTS)
-        header = LanesCheckpoint(_entries(made), given, under_way)
+        name = self.writer.next_name(CHECKPOINTS)
+        header = LanesCheckpoint(_entries(made), given, under_way, self._format)
         has_transactions = any(one.has_transactions for one in made)
         checkpoint = encode_checkpoint(header, [one.data for one in made], has_transactions=has_transactions)
         await self._pipeline.put(name, checkpoint)
@@ -190,9 +221,10 @@ class ClusterMaintenance:
             self._has_moved = False
             self.checkpointed_s, self.checkpoint_size = self._clock.monotonic(), len(checkpoint)
             self.object_count = len({name, *under_way}.union(*(one.objects for one in made)))
+            self.object_count += sum([log.paged_totals.object_count for lane in lanes for log in lane.logs.values()])
         self._metrics.checkpoints += 1
         for one in made:
-            self._record_checkpoint(one, name)
+            self._record_checkpoint(one, name, header.format)
 
     def _is_led(self, lane: Lane) -> bool:
         """Whether this broker still leads this very `Lane`.
@@ -202,18 +234,13 @@ class ClusterMaintenance:
         """
         return self._pipeline.is_open(lane.id) and self._partitions.lanes.get(lane.id) is lane
 
-    def _record_checkpoint(self, made: _Snapshot, name: str) -> None:
+    def _record_checkpoint(self, made: _Snapshot, name: str, format: int) -> None:
         """Note that the lane's checkpoint is committed, unless the lane was given away in the meantime."""
         lane = made.lane.id
         head = self._leadership.heads.get(lane)
         if head is not None and (head.checkpoint, head.term) == (name, made.term):
             made.lane.has_checkpoint(made.commit_number)
-            self._covered[lane] = head.term, name
-
-    def next_name(self, kind: str) -> str:
-        """The name of the next object of a kind. Give it to whoever holds the lock."""
-        self._number += 1
-        return f"{kind}{self._leadership.incarnation}/{self._number:012d}"
+            self._covered[lane] = head.term, name, format
 
     async def _collect(self) -> None:
         """Collect garbage, if this broker leads the first lane: only one broker needs to list the objects."""
@@ -223,10 +250,8 @@ class ClusterMaintenance:
             causes = await garbage.causes(self._leadership.keys)
             if causes == self._collected:
                 return
-            collected = await garbage.collect(self._leadership.keys, self._objects)
-            if collected is not None:
+            if await self.collector.collect():
                 self._collected = causes
-                self.objects_collected += collected
         except ServiceTimeout as error:
             _log.warning("garbage collection failed; will retry", extra={"reason": str(error)})
         except ForeignObjects as error:
@@ -255,27 +280,3 @@ def _entries(made: Iterable[_Snapshot]) -> list[CheckpointLane]:
         )  # fmt: skip
         position += size
     return entries
-
-
-def retained_from(log: LaneLog, spec: LogSpec, now_ms: int) -> int:
-    """The log's start offset according to its retention by age and size, in whole extents."""
-    first = 0
-    if spec.settings.retention_ms is not None:
-        first = _expired_count(log, now_ms - spec.settings.retention_ms, now_ms + AHEAD_MAX_MS)
-    if spec.settings.retention_bytes is not None:
-        size = log.size - sum([extent.size for extent in log.extents[:first]])
-        while first < len(log.extents) and size - log.extents[first].size >= spec.settings.retention_bytes:
-            size -= log.extents[first].size
-            first += 1
-    return max(log.start_offset, log.extents[first].first_offset if first < len(log.extents) else log.next_offset)
-
-
-def _expired_count(log: LaneLog, oldest_ms: int, latest_ms: int) -> int:
-    """How many extents are too old. One with a record from the future, after `latest_ms`, goes with later ones."""
-    count = 0
-    for number, extent in enumerate(log.extents, 1):
-        if extent.timestamp_ms < oldest_ms:
-            count = number
-        elif extent.timestamp_ms <= latest_ms:
-            break
-    return count

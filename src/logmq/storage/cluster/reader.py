@@ -17,6 +17,7 @@ from logmq.storage.cluster.cache import CachedExtent
 from logmq.storage.cluster.formats import Extent, lane_of
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.leadership import Leadership
+from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import Chunk, LogSpec
@@ -35,11 +36,12 @@ class ExtentReader:
     """Reads records. Concurrent reads of the same extent share one request."""
 
     def __init__(
-        self, partitions: Partitions, leadership: Leadership, objects: Objects, metrics: StorageMetrics
+        self, partitions: Partitions, leadership: Leadership, objects: Objects, pages: Pages, metrics: StorageMetrics
     ) -> None:
         self._partitions = partitions
         self._leadership = leadership
         self._objects = objects
+        self._pages = pages
         self._metrics = metrics
         self._fetching: dict[Extent, asyncio.Future[CachedExtent | None]] = {}
         self.failure: LogMQError | None = None
@@ -67,6 +69,8 @@ class ExtentReader:
         """See `Records.read_nowait`."""
         spec = self._partitions.find(partition)
         log = self._partitions.log(spec)
+        if _needs_pages(log, offset):
+            return None
         held: list[CachedExtent] = []
         for extent in _extents(log, offset, size_max):
             cached = self._partitions.cache.get(extent)
@@ -81,16 +85,22 @@ class ExtentReader:
         while True:
             spec = self._partitions.find(partition)
             log = self._partitions.log(spec)
-            extents = _extents(log, offset, size_max)
+            extents = await self._locate(log, offset, size_max)
             held, error = await self._fetch_good(partition, extents)
             chunk = self._chunk(spec, log, offset, size_max, held)
             if error is None or chunk.data:
                 return chunk
             if isinstance(error, Damaged):
                 raise await self._damage(partition, extents[len(held)], set())
-            if _extents(self._partitions.log(spec), offset, size_max) == extents:
+            if await self._locate(self._partitions.log(spec), offset, size_max) == extents:
                 await self._explain_missing(partition, extents[len(held)])
             # else the records have been moved in the meantime
+
+    async def _locate(self, log: LaneLog, offset: int, size_max: int) -> list[Extent]:
+        """As `_extents`, anywhere in the index."""
+        if _needs_pages(log, offset):
+            return await self._pages.extents(log, offset, size=size_max, count=2)
+        return _extents(log, offset, size_max)
 
     async def _fetch_good(
         self, partition: TopicPartition, extents: Sequence[Extent]
@@ -109,16 +119,15 @@ class ExtentReader:
             except (Damaged, ObjectMissing) as error:
                 return held, error
         if is_cold:
-            self._read_ahead(partition, extents[-1])
+            await self._read_ahead(partition, extents[-1])
         return held, None
 
-    def _read_ahead(self, partition: TopicPartition, last: Extent) -> None:
+    async def _read_ahead(self, partition: TopicPartition, last: Extent) -> None:
         spec = self._partitions.get(partition)
         if spec is None or len(self._fetching) > CLUSTER_READ_AHEAD:
             return
         log = self._partitions.log(spec)
-        first = log.find(last.next_offset)
-        for extent in log.extents[first : first + CLUSTER_READ_AHEAD]:
+        for extent in await self._pages.extents(log, last.next_offset, count=CLUSTER_READ_AHEAD):
             self._begin(extent)
 
     async def _explain_missing(self, partition: TopicPartition, extent: Extent) -> NoReturn:
@@ -141,8 +150,8 @@ class ExtentReader:
         """The error for an extent that cannot be read, up to the next one that can, which is cached for the reader."""
         log, end = self._partitions.log(self._partitions.find(partition)), extent.next_offset
         probes = 0
-        while probes < CLUSTER_DAMAGE_LOOKS and (number := log.find(end)) < len(log.extents):
-            after = log.extents[number]
+        while probes < CLUSTER_DAMAGE_LOOKS and (following := await self._pages.extents(log, end)):
+            after = following[0]
             if after.object not in missing:
                 probes += 1
                 try:
@@ -181,6 +190,8 @@ class ExtentReader:
 
     async def _get(self, extent: Extent) -> CachedExtent | None:
         if not extent.size:
+            if extent.object:  # stands for a page that could not be read
+                raise ObjectMissing(extent.object)
             return None
         self._metrics.cold_reads += 1
         pause_s = RETRY_S
@@ -232,8 +243,12 @@ def _visible(log: LaneLog, chunk: Chunk, offset: int) -> Chunk | None:
     return Chunk(end, end, b"")
 
 
+def _needs_pages(log: LaneLog, offset: int) -> bool:
+    return log.is_paged(offset) and offset >= log.start_offset
+
+
 def _extents(log: LaneLog, offset: int, size_max: int) -> list[Extent]:
-    """The extents to read for about `size_max` bytes from `offset` on. Raises: OffsetOutOfRange.
+    """The extents of the tail to read for about `size_max` bytes from `offset` on. Raises: OffsetOutOfRange.
 
     At least two, if there are as many: the first record at or after `offset` may be in the second.
     """

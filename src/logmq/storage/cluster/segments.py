@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,13 +35,12 @@ from logmq.model import TopicSettings
 from logmq.storage.cluster.cache import ExtentCache
 from logmq.storage.cluster.formats import PACKS, SEGMENTS, WAL, Extent
 from logmq.storage.cluster.lane import Lane, LaneLog
+from logmq.storage.cluster.names import ObjectWriter
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, until_answered
 
 _READS_AT_ONCE = 16
 _GAP_MAX = 256 * KIB
 """Extents of one object are read with one request if there are no more unwanted bytes than this between them."""
-
-Put = Callable[[str, bytes], Awaitable[None]]
 
 
 @dataclass(slots=True)
@@ -66,8 +65,7 @@ class SegmentMerge:
         lanes: Sequence[Lane],
         cache: ExtentCache,
         objects: Objects,
-        put: Put,
-        next_name: Callable[[str], str],
+        writer: ObjectWriter,
         settings: Mapping[int, TopicSettings],
     ) -> None:
         """`settings` has those of each log, by log id."""
@@ -75,8 +73,7 @@ class SegmentMerge:
         self._lanes = lanes
         self._cache = cache
         self._objects = objects
-        self._put = put
-        self._next_name = next_name
+        self._writer = writer
         self._pack: _Object | None = None
         self._read_ahead: dict[Extent, bytes] = {}
 
@@ -87,7 +84,7 @@ class SegmentMerge:
             group, wanted = self._next_group(logs)
             self._read_ahead = await fetch_extents(self._objects, wanted)
             for log_id, log in group:
-                await self._merge(log, limits_of(self._settings.get(log_id)))
+                await self._merge(log_id, log, limits_of(self._settings.get(log_id)))
         if self._pack is not None:
             await self._finish(self._pack)
 
@@ -109,14 +106,14 @@ class SegmentMerge:
                     size += extent.size
         return group, wanted
 
-    async def _merge(self, log: LaneLog, limits: Limits) -> None:
+    async def _merge(self, log_id: int, log: LaneLog, limits: Limits) -> None:
         offset = log.settled
         while run := _next_run(log, offset, limits):
             offset = run[-1].next_offset
             last = offset == log.next_offset
             size = sum([extent.size for extent in run])
             if size >= _SMALL:
-                segment = _Object(self._next_name(SEGMENTS))
+                segment = _Object(self._writer.segment_name(log_id, run[0].first_offset, offset))
                 if await self._add(segment, log, run):
                     await self._finish(segment)
             else:
@@ -132,7 +129,7 @@ class SegmentMerge:
     async def _add_to_pack(self, log: LaneLog, run: list[Extent]) -> None:
         if not run:
             return
-        self._pack = self._pack or _Object(self._next_name(PACKS))
+        self._pack = self._pack or _Object(self._writer.next_name(PACKS))
         await self._add(self._pack, log, run)
         if self._pack.size >= CLUSTER_SEGMENT_SIZE:
             pack, self._pack = self._pack, None
@@ -153,7 +150,7 @@ class SegmentMerge:
         return True
 
     async def _finish(self, made: _Object) -> None:
-        await self._put(made.name, b"".join(made.body))
+        await self._writer.put(made.name, b"".join(made.body))
         data = iter(made.body)
         for log, run, moved in made.moves:
             self._cache.move(run, [(extent, next(data)) for extent in moved])

@@ -26,12 +26,13 @@ from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.acknowledged import Notes
 from logmq.storage.cluster.compaction import CheckpointState, ClusterCompaction
 from logmq.storage.cluster.erasure import ClusterErasure
-from logmq.storage.cluster.formats import ProducerMark, decode_head, lane_of
+from logmq.storage.cluster.formats import FORMAT, ProducerMark, decode_head, lane_of
 from logmq.storage.cluster.history import History
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.maintenance import ClusterMaintenance
 from logmq.storage.cluster.missing import missing_ranges
 from logmq.storage.cluster.overview import overview
+from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.pipeline import Pipeline, partitions_of
 from logmq.storage.cluster.plan import CommitBatch
@@ -82,19 +83,19 @@ class ClusterStore:
         self.format_gate = FormatGate(leadership.keys, objects)
         self.partitions = partitions = Partitions(specs)
         self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self)
-        self._reader = ExtentReader(partitions, leadership, objects, self.metrics)
+        self.pages = Pages(objects)
+        self._reader = ExtentReader(partitions, leadership, objects, self.pages, self.metrics)
         self.maintenance = ClusterMaintenance(
-            partitions, leadership, self.pipeline, objects, config, clock, self.metrics
+            partitions, leadership, self.pipeline, objects, self.pages, self.format_gate, config, clock, self.metrics
         )
-        maintenance, put = self.maintenance, self.pipeline.put
+        maintenance = self.maintenance
         checkpoints = CheckpointState(
-            maintenance.lock, maintenance.checkpoint, maintenance.next_name, maintenance.note_change
+            maintenance.lock, maintenance.checkpoint, maintenance.writer, maintenance.paging, maintenance.note_change
         )
         self.compaction = ClusterCompaction(
-            partitions, objects, put, checkpoints,
-            clock, self.metrics, self._compactable_end,
-        )  # fmt: skip
-        self.erasure = ClusterErasure(partitions, objects, put, checkpoints, clock, config.checkpoint_interval_ms)
+            partitions, objects, checkpoints, clock, self.metrics, self._compactable_end
+        )
+        self.erasure = ClusterErasure(partitions, objects, checkpoints, clock, config.checkpoint_interval_ms)
         self.epochs = Epochs()
         self.history = History()
         self.notes = Notes(partitions, leadership, objects, clock)
@@ -119,6 +120,8 @@ class ClusterStore:
         heads = {lane: decode_head(stored.value) for lane, stored in lanes.items()}
         loaded = await load(self._objects, heads, self.partitions.cache)
         for lane_id, lane in loaded.items():
+            if lane.format == FORMAT:  # another broker has found the gate open, and the lane may have pages
+                self.format_gate.is_open = True
             self.leadership.begin(lane_id, heads[lane_id], lanes[lane_id].revision)
             self.partitions.lanes[lane_id] = lane
             self.partitions.unreadable.discard(lane_id)
@@ -203,6 +206,7 @@ class ClusterStore:
     def failed(self, error: BaseException, failure: LogMQError) -> None:
         """See `Owner.failed`."""
         first, self._reader.failure = self._reader.failure is None, failure
+        self.pages.failure = failure
         for partition in list(self._waiters):
             self._waiters.fail(partition, failure)
         if first and not self.pipeline.closed:
@@ -276,7 +280,8 @@ class ClusterStore:
         """See `Records.statistics`."""
         log = self.partitions.log(self.partitions.find(partition))
         appended_size, has_transactions = log.size + log.freed_size, log.producers.transactions is not None
-        return LogStatistics(log.size, len(log.extents), log.last_append_ms or None, appended_size, has_transactions)
+        extent_count = log.paged_totals.extent_count + len(log.extents)
+        return LogStatistics(log.size, extent_count, log.last_append_ms or None, appended_size, has_transactions)
 
     def store_statistics(self) -> StoreStatistics:
         """See `LogStore.store_statistics`."""
@@ -304,7 +309,7 @@ class ClusterStore:
             checkpoint_age_s=self._clock.monotonic() - maintenance.checkpointed_s if has_commits else 0.0,
             checkpoint_size=maintenance.checkpoint_size,
             object_count=maintenance.object_count,
-            objects_collected=maintenance.objects_collected,
+            objects_collected=maintenance.collector.deleted_count,
             cache_size=cache.size,
             cache_hits=cache.hits,
             cache_misses=cache.misses,
@@ -319,8 +324,7 @@ class ClusterStore:
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`."""
         log = self.partitions.log(self.partitions.find(partition))
-        number = log.find_timestamp(timestamp_ms)
-        return max(log.extents[number].first_offset, log.start_offset) if number < len(log.extents) else log.next_offset
+        return await self.pages.find_timestamp(log, timestamp_ms)
 
     async def producers(self, partition: TopicPartition) -> list[ActiveProducer]:
         """See `Records.producers`."""
@@ -394,7 +398,9 @@ class ClusterStore:
         start_offset = min(offset, log.next_offset)
         if start_offset > log.start_offset:
             await self.pipeline.change(trims={spec.log_id: start_offset})
-        return self.partitions.log(spec).start_offset
+        log = self.partitions.log(spec)
+        await self.maintenance.paging.measure(log)
+        return log.start_offset
 
     async def skip_to(self, partition: TopicPartition, offset: int) -> None:
         """See `LogStore.skip_to`."""

@@ -9,7 +9,7 @@ over.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 
 from logmq.checksum import crc32c
@@ -33,7 +33,7 @@ from logmq.storage.cluster.formats import (
     header_size,
     successor,
 )
-from logmq.storage.cluster.lane import Lane, lane_from
+from logmq.storage.cluster.lane import Lane, LaneLog, lane_from
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.services import (
     TRANSACTION_SIZE_MAX,
@@ -135,7 +135,20 @@ class CheckpointReader:
             raise MalformedObject(f"{name} does not hold lane {lane}")
         position = self._headers[name][1] + found.position
         data = await until_answered(partial(self._objects.get, name, position, found.size), _RETRY_S)
-        return lane_from(decode_snapshot(data, found.crc))
+        return lane_from(decode_snapshot(data, found.crc), header.format)
+
+    async def logs(self, name: str, lanes: Collection[int]) -> dict[int, LaneLog]:
+        """The logs of some lanes that a checkpoint holds, by id, with one request. Raises: as `header`."""
+        header = await self.header(name)
+        size = sum([one.size for one in header.lanes])
+        body = await until_answered(partial(self._objects.get, name, self._headers[name][1], size), _RETRY_S)
+        logs: dict[int, LaneLog] = {}
+        for one in header.lanes:
+            if one.lane in lanes:
+                snapshot = decode_snapshot(body[one.position : one.position + one.size], one.crc)
+                logs |= lane_from(snapshot, header.format).logs
+                await asyncio.sleep(0)  # let other tasks run after each lane
+        return logs
 
 
 class _Headers:

@@ -16,7 +16,7 @@ from tests.simulation.seeds import more_at_length
 from tests.unit.storage.local.compaction.compacted_log import T0, Writer, compacted_bench, records_in
 
 from logmq.limits import KIB
-from logmq.storage.cluster import compaction
+from logmq.storage.cluster import compaction, paging
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.services.services import until_answered
 from logmq.storage.cluster.store import ClusterStore
@@ -32,6 +32,8 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "in_thread", here)
     monkeypatch.setattr(compaction, "RUN_SIZE", 8 * KIB)
     monkeypatch.setattr(compaction, "CLUSTER_EXTENT_SIZE_MAX", 2 * KIB)
+    monkeypatch.setattr(paging, "CLUSTER_TAIL_EXTENTS", 1)
+    monkeypatch.setattr(paging, "CLUSTER_PAGE_ENTRIES", 3)
 
 
 @asynccontextmanager

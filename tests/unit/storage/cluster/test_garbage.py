@@ -11,7 +11,6 @@ from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settl
 
 from logmq.model import TopicPartition
 from logmq.storage.cluster.formats import CHECKPOINTS, PACKS, SEGMENTS, WAL, lane_of
-from logmq.storage.cluster.garbage import collect
 
 T = [TopicPartition("t", index) for index in range(8)]
 KINDS = (WAL, CHECKPOINTS, SEGMENTS, PACKS)
@@ -22,7 +21,8 @@ def made_by(broker: Broker, *kinds: str) -> list[str]:
 
 
 async def gather(broker: Broker) -> int | None:
-    return await collect(broker.link, LinkObjects(broker.link))
+    collector = broker.member.store.maintenance.collector
+    return collector.deleted_count if await collector.collect() else None
 
 
 async def filled(running: list[Broker]) -> None:
@@ -121,7 +121,6 @@ def test_what_is_being_written_stays() -> None:
     async def write() -> None:
         async with brokers("a") as (a,):
             await filled([a])
-            objects = LinkObjects(a.link)
             held = asyncio.Event()
             put = a.member.store.pipeline._objects.put
 
@@ -138,7 +137,7 @@ def test_what_is_being_written_stays() -> None:
             held.set()
             appended = await appending
             await checkpointing
-            assert await collect(a.link, objects) is not None
+            assert await gather(a) is not None
             a.member.store.partitions.cache._held.clear()
             assert (await a.member.store.read(T[0], appended.first_offset, 100)).data.endswith(b"under way")
 
@@ -191,7 +190,7 @@ def test_a_lane_that_is_away_during_a_checkpoint_keeps_its_objects(monkeypatch: 
         async with brokers("a", "b") as (a, b):
             await filled([a, b])
             store = a.member.store
-            put, held, released = store.pipeline.put, asyncio.Event(), asyncio.Event()
+            put, held, released = store.maintenance.writer.put, asyncio.Event(), asyncio.Event()
 
             async def hold(name: str, *parts: bytes) -> None:
                 if name.startswith(PACKS):
@@ -199,7 +198,7 @@ def test_a_lane_that_is_away_during_a_checkpoint_keeps_its_objects(monkeypatch: 
                     await released.wait()
                 await put(name, *parts)
 
-            monkeypatch.setattr(store.pipeline, "put", hold)
+            monkeypatch.setattr(store.maintenance.writer, "put", hold)
             checkpointing = asyncio.ensure_future(store.maintenance.checkpoint())
             await held.wait()
             partition = next(one for one in T if store.leads(one))

@@ -67,7 +67,7 @@ def test_records_topics_settings_and_deletions_are_recovered(etcd: str, has_chec
         a.crash()
 
         with pytest.raises(ForeignObjects, match="logmq cluster recover"):
-            await garbage.collect(link_to(world), LinkObjects(link_to(world)))
+            await garbage.find(link_to(world), LinkObjects(link_to(world)))
         if etcd == "empty":
             assert (await recover(world)).loss is None
         b = await serve(world, "b")

@@ -27,7 +27,9 @@ async def opened(world: World, bench: Bench, incarnation: str = "a") -> ClusterS
 
 def kinds(world: World) -> list[str]:
     return sorted(
-        name.partition("/")[0] + "/" for name in world.objects if not name.startswith(("checkpoints", "acknowledged"))
+        name.partition("/")[0] + "/"
+        for name in world.objects
+        if not name.startswith(("checkpoints", "acknowledged", "unswept"))
     )
 
 

@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
 from typing import Any, TypeVar
 
+from logmq.background import Tasks
 from logmq.errors import LogMQError
 
 T = TypeVar("T")
@@ -19,8 +20,7 @@ TURN_ITEM_COUNT = 50
 _RELEASED_COUNT = 2_000
 _THREAD_TURN_S = 0.02
 
-_uninterrupted: set[asyncio.Task[Any]] = set()
-"""The event loop itself keeps only weak references to tasks."""
+_uninterrupted = Tasks()
 
 
 def in_turns(items: Iterable[T], count: int = TURN_ITEM_COUNT) -> AsyncIterator[T]:
@@ -61,9 +61,7 @@ async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
     """
     if asyncio.current_task() in _uninterrupted:
         return await work
-    task = asyncio.ensure_future(work)
-    _uninterrupted.add(task)
-    task.add_done_callback(_uninterrupted.discard)
+    task = _uninterrupted.start(work)
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from logmq.background import Tasks
 from logmq.broker.cluster import ClusterAccess, make_cluster
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import StoredOffset
@@ -104,7 +105,7 @@ class BrokerCore(TopicLogs):
             store, self.records, self.groups, self.group_admin, self.transactions, running_writes
         )
         """Transactions of clients without a transactional id."""
-        self._following: set[asyncio.Task[None]] = set()
+        self._following = Tasks()
         self.topics.on_gone(self._forget_topics)
         cluster.serve(store, self.topics.refresh)
         if router is not None:
@@ -174,10 +175,7 @@ class BrokerCore(TopicLogs):
             with suppress(LogMQError):
                 await work
 
-        task = asyncio.ensure_future(follow())
-        self._following.add(task)
-        task.add_done_callback(self._following.discard)
-        return task
+        return self._following.start(follow())
 
     async def refresh_topics(self) -> None:
         """Before listing topics, learn of all that other brokers have created or dropped by now.

@@ -14,6 +14,8 @@ from logmq.clock import Clock
 from logmq.limits import PRODUCER_ID_BLOCK_SIZE
 from logmq.storage.engine import Meta
 
+_EPOCH_MAX = 32_000
+
 
 class ProducerIds:
     """Hands out ids from a block reserved in Meta, so that most need no transaction."""
@@ -44,3 +46,25 @@ class ProducerIds:
             self._end = self._next + PRODUCER_ID_BLOCK_SIZE
         self._next += 1
         return self._next - 1
+
+
+class OutboxProducer:
+    """The identity under which the broker itself appends batches exactly once, such as dead letters and ticks.
+
+    Each batch has an epoch of its own, which starts at sequence 0 and fences late copies of earlier batches. The caller
+    stores the id and the epoch before it appends, and uses them again if it has to repeat the append.
+    """
+
+    def __init__(self, new_producer_id: Callable[[], Awaitable[int]]) -> None:
+        self._new_producer_id = new_producer_id
+        self._id = -1
+        self._epoch = _EPOCH_MAX  # so that the first batch takes an id
+
+    async def next(self) -> tuple[int, int]:
+        """The producer id and the epoch for one batch. Raises: DiskFull, Unavailable."""
+        if self._epoch < _EPOCH_MAX:
+            self._epoch += 1
+        else:
+            self._id = await self._new_producer_id()
+            self._epoch = 0
+        return self._id, self._epoch

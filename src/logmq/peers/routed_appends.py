@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TypeAlias
 
+from logmq.background import Tasks
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, SeveralLeaders, Throttled
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
@@ -68,7 +69,7 @@ class RoutedAppends:
         """Partitions with parts that wait for their turn or for a new leader, which no other part may overtake."""
         self._sending: dict[Node, asyncio.Lock] = {}
         """Held while a part is written, so that none overtakes another that waits for the connection."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def concerns(self, appends: Iterable[Append]) -> bool:
         """Whether any partition is led elsewhere, or still has appends in progress here, which must stay ahead."""
@@ -96,9 +97,9 @@ class RoutedAppends:
             for part in parts:
                 part.before = {self._last[one] for one in part.partitions if one in self._last}
                 self._last.update(dict.fromkeys(part.partitions, part))
-            self._start(self._finish(call, parts))
+            self._tasks.start(self._finish(call, parts))
             for part in parts:
-                self._start(self._deliver(part))
+                self._tasks.start(self._deliver(part))
         return call
 
     def _divide(self, numbers: Sequence[int], appends: Sequence[Append], *, atomic: bool) -> list[LeaderAppends]:
@@ -110,11 +111,6 @@ class RoutedAppends:
         return [
             LeaderAppends(those, [placed[n] for n in those], node, atomic=atomic) for node, those in by_node.items()
         ]
-
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     async def _finish(self, call: PendingCall, parts: Sequence[LeaderAppends]) -> None:
         await asyncio.wait([part.done for part in parts])

@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from logmq.clock import Clock
 from logmq.metrics import ThrottleMetrics
+from logmq.pacing import TokenBucket
 
 BURST_S = 1.0
 """The largest burst, in seconds at the full rate: clients send batches some tens of milliseconds apart."""
@@ -25,32 +26,30 @@ _INT32_MAX = (1 << 31) - 1
 class Bucket:
     """What one user may still send or read."""
 
-    __slots__ = ("_clock", "_credit", "_metrics", "_rate", "_seen_at")
+    __slots__ = ("_clock", "_credit", "_metrics")
 
     def __init__(self, rate: float, clock: Clock, metrics: ThrottleMetrics) -> None:
         """`rate` is in bytes a second, above zero."""
         assert rate > 0
         self._clock = clock
         self._metrics = metrics
-        self._rate = rate
-        self._credit = rate * BURST_S
-        self._seen_at = clock.monotonic()
+        self._credit = TokenBucket(rate, rate * BURST_S, clock.monotonic())
 
     @property
     def rate(self) -> float:
         """Bytes a second. A new rate applies at once; existing debt remains."""
-        return self._rate
+        return self._credit.rate
 
     @rate.setter
     def rate(self, rate: float) -> None:
-        self.delay()
-        self._rate = rate
-        self._credit = min(self._credit, rate * BURST_S)
+        self._credit.refill(self._clock.monotonic())  # the time so far counts at the old rate
+        self._credit.rate = rate
+        self._credit.capacity = rate * BURST_S
 
     def spend(self, size: int) -> float:
         """Subtract so many bytes; returns the seconds until the debt is paid off."""
         before = self.delay()
-        self._credit -= size
+        self._credit.tokens -= size
         delay = self.delay()
         if delay > before:
             self._metrics.throttled(delay - before)
@@ -58,10 +57,8 @@ class Bucket:
 
     def delay(self) -> float:
         """Seconds until the debt is paid off; 0 without any."""
-        now = self._clock.monotonic()
-        self._credit = min(self._credit + (now - self._seen_at) * self._rate, self._rate * BURST_S)
-        self._seen_at = now
-        return max(0.0, -self._credit / self._rate)
+        self._credit.refill(self._clock.monotonic())
+        return self._credit.wait_s(0)
 
     def delay_ms(self) -> int:
         """The same in whole milliseconds, rounded up, as sent to Kafka clients: at most 2^31 - 1."""
@@ -75,5 +72,4 @@ class Bucket:
     @property
     def is_rested(self) -> bool:
         """Whether it is as full as a new one, and can be replaced by one."""
-        self.delay()
-        return self._credit >= self._rate * BURST_S
+        return self._credit.refill(self._clock.monotonic()) >= self._credit.capacity

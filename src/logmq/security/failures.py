@@ -20,6 +20,7 @@ from logmq.limits import (
     LOGIN_PLACES_MAX,
     USER_NAME_SIZE_MAX,
 )
+from logmq.pacing import TokenBucket
 
 _NETWORK_SIZE = 64
 """Bits of an IPv6 address that identify a customer, who can choose the others freely (RFC 6177)."""
@@ -32,20 +33,22 @@ class _Buckets:
         self._clock = clock
         self._size = size
         self._a_second = a_minute / 60
-        self._levels: OrderedDict[Hashable, tuple[float, float]] = OrderedDict()
+        self._buckets: OrderedDict[Hashable, TokenBucket] = OrderedDict()
 
     def level(self, key: Hashable) -> float:
         """How many attempts are left."""
-        level, at = self._levels.get(key, (self._size, 0.0))
-        return min(self._size, level + (self._clock.monotonic() - at) * self._a_second)
+        if key not in self._buckets:
+            return self._size
+        return self._buckets[key].refill(self._clock.monotonic())
 
     def take(self, key: Hashable) -> None:
         """Take one attempt out."""
-        level = max(0.0, self.level(key) - 1)
-        self._levels[key] = level, self._clock.monotonic()
-        self._levels.move_to_end(key)
-        if len(self._levels) > LOGIN_PLACES_MAX:
-            self._levels.popitem(last=False)
+        now_s = self._clock.monotonic()
+        bucket = self._buckets.setdefault(key, TokenBucket(self._a_second, self._size, now_s))
+        bucket.tokens = max(0.0, bucket.refill(now_s) - 1)
+        self._buckets.move_to_end(key)
+        if len(self._buckets) > LOGIN_PLACES_MAX:
+            self._buckets.popitem(last=False)
 
 
 class Failures:

@@ -11,6 +11,7 @@ from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
 from logmq.errors import InvalidConfig
 from logmq.log_relay import logger
+from logmq.pacing import Backoff
 from logmq.server.descriptors import descriptors_for_files
 from logmq.storage.engine import Engine, LogStore, Meta
 from logmq.storage.local import engine as local
@@ -160,12 +161,13 @@ async def maintain(store: LogStore, sleep: Callable[[float], Awaitable[object]] 
     reports it itself, and the broker stops.)
     """
     interval_s = _INTERVAL_S
+    backoff = Backoff(2 * _INTERVAL_S, _INTERVAL_MAX_S)
     while True:
         await sleep(interval_s)
         try:
             await store.maintain()
         except Exception as error:
-            interval_s = min(_INTERVAL_MAX_S, 2 * interval_s)
+            interval_s = backoff.next_pause_s()
             _maintenance_log.error(
                 "background work failed unexpectedly; retention and checkpoints are delayed until a retry succeeds",
                 exc_info=error,
@@ -173,3 +175,4 @@ async def maintain(store: LogStore, sleep: Callable[[float], Awaitable[object]] 
             )
         else:
             interval_s = _INTERVAL_S
+            backoff.reset()

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
+from logmq.background import Tasks
 from logmq.limits import REFUSED_SILENCE_MAX_S
 from logmq.log_relay import logger
 from logmq.server.handshakes import peek
@@ -34,7 +35,7 @@ class Listener:
         self._make_protocol: Callable[[str], asyncio.Protocol] = lambda _: asyncio.Protocol()
         self._refuse: Refuse = lambda _: None
         self._connect_socket: Connect = self._connect_plain
-        self._connecting: set[asyncio.Task[None]] = set()
+        self._connecting = Tasks()
         self._resume: asyncio.TimerHandle | None = None
 
     def start(
@@ -52,8 +53,7 @@ class Listener:
 
     def close(self) -> None:
         """Stop accepting, and drop clients without a transport yet. Open connections stay open."""
-        for task in self._connecting:
-            task.cancel()
+        self._connecting.cancel_nowait()
         if self._socket.fileno() < 0:
             return
         if self._resume is not None:
@@ -100,9 +100,7 @@ class Listener:
         self._start_task(self._connect(accepted, protocol))
 
     def _start_task(self, connecting: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(connecting)
-        self._connecting.add(task)
-        task.add_done_callback(self._connecting.discard)
+        self._connecting.start(connecting)
 
     async def _refuse_client(self, accepted: socket.socket, refusal: RefusingProtocol) -> None:
         """Refuse a client in its own protocol, or as text if it waits for the broker to speak."""

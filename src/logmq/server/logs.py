@@ -14,12 +14,14 @@ import os
 import select
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from logmq.errors import StartupError
 from logmq.limits import LOGGED_REFUSALS_A_SECOND, LOGGED_REFUSALS_AT_ONCE
+from logmq.pacing import TokenBucket
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -147,26 +149,6 @@ class LogOutput(logging.Handler):
 _LOGGERS = ("logmq.protocols.", "logmq.server.handshakes")
 
 
-class _TokenBucket:
-    """The lines that one logger may still write."""
-
-    __slots__ = ("left", "left_out", "seen_at")
-
-    def __init__(self, now: float) -> None:
-        self.left = float(LOGGED_REFUSALS_AT_ONCE)
-        self.seen_at = now
-        self.left_out = 0
-
-    def take(self, now: float) -> bool:
-        gained = (now - self.seen_at) * LOGGED_REFUSALS_A_SECOND
-        self.left, self.seen_at = min(LOGGED_REFUSALS_AT_ONCE, self.left + gained), now
-        if self.left < 1:
-            self.left_out += 1
-            return False
-        self.left -= 1
-        return True
-
-
 class BoundedRate(logging.Filter):
     """Rate-limits the log lines that misbehaving clients cause, so that they cannot fill the disk.
 
@@ -177,16 +159,22 @@ class BoundedRate(logging.Filter):
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         super().__init__()
         self._now = now
-        self._buckets: dict[str, _TokenBucket] = {}
+        self._buckets: dict[str, TokenBucket] = {}
+        self._left_out: Counter[str] = Counter()
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Whether the line is written."""
         if record.levelno != logging.INFO or not record.name.startswith(_LOGGERS):
             return True
         now = self._now()
-        bucket = self._buckets.setdefault(record.name, _TokenBucket(now))
-        if not bucket.take(now):
+        if record.name not in self._buckets:
+            self._buckets[record.name] = TokenBucket(LOGGED_REFUSALS_A_SECOND, LOGGED_REFUSALS_AT_ONCE, now)
+        bucket = self._buckets[record.name]
+        if bucket.refill(now) < 1:
+            self._left_out[record.name] += 1
             return False
-        if bucket.left_out:
-            record.left_out, bucket.left_out = bucket.left_out, 0
+
+        bucket.tokens -= 1
+        if left_out := self._left_out.pop(record.name, 0):
+            record.left_out = left_out
         return True

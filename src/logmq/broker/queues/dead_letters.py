@@ -19,6 +19,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
+from logmq.broker.producer_ids import OutboxProducer
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.holds import age_max_ms
 from logmq.broker.queues.job_list import NEVER, Columns
@@ -51,7 +52,6 @@ REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"
 """Only a dead letter that is a copy of its message has it."""
 
-_EPOCH_MAX = 32_000
 _QUOTA_PAUSE_S = 0.5
 """How often a queue looks at the letters that wait for a quota."""
 
@@ -77,8 +77,7 @@ class DeadLetters:
         self._logs = queue.context.logs
         self._task: asyncio.Task[None] | None = None
         self._waiting: list[asyncio.Future[None]] = []
-        self._producer: tuple[int, int] | None = None
-        """The id and the last epoch. Each move has a new epoch, which fences any late copy of an earlier one."""
+        self._producer = OutboxProducer(self._context.new_producer_id)
         self._starts: dict[Destination, int] = {}
         """Where each dead-letter partition began when it was last checked."""
         self._has_usual_name = False
@@ -250,10 +249,8 @@ class DeadLetters:
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
 
     async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
-        if self._producer is None or self._producer[1] >= _EPOCH_MAX:
-            self._producer = await self._context.new_producer_id(), -1
-        self._producer = self._producer[0], self._producer[1] + 1
-        move = Move(index, list(letters), destination, *self._producer)
+        producer_id, epoch = await self._producer.next()
+        move = Move(index, list(letters), destination, producer_id, epoch)
         self._queue.log.change(Moving(self._state.number, move))
         await self._append(move, list(letters.values()))
 

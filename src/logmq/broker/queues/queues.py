@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from logmq.background import Tasks
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues import admin
 from logmq.broker.queues.context import QueueContext, QueueServices
@@ -96,7 +97,7 @@ class Queues:
         self._holds = Holds(self._context, store, self._all_start_offsets)
         self._settings: dict[str, QueueSettings] = {}
         self._settings_version = -1
-        self._returning: set[asyncio.Task[None]] = set()
+        self._returning = Tasks()
         self._tidying: asyncio.Task[None] | None = None
         self._registry.on_change(self._watch)
         if router is None:
@@ -264,10 +265,7 @@ class Queues:
 
     def return_in_background(self, returning: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run work that gives jobs back. A broker that stops waits for it, as the jobs would otherwise stay locked."""
-        task = asyncio.ensure_future(returning)
-        self._returning.add(task)
-        task.add_done_callback(self._returning.discard)
-        return task
+        return self._returning.start(returning)
 
     async def _return_if_possible(self, group: str, topics: list[str], request_id: int) -> None:
         with suppress(LogMQError):  # then the locks expire

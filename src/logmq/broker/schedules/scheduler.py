@@ -13,12 +13,14 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Protocol
+from typing import Protocol
 
+from logmq.background import Tasks
+from logmq.broker.producer_ids import OutboxProducer
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.placement import KeyPlacement
 from logmq.broker.producing.runs import runs
@@ -44,7 +46,6 @@ _BATCH_SIZE = 256 * KIB
 _RECORD_OVERHEAD_SIZE = 32
 _TOPICS_AT_ONCE = 100
 """Topics whose ticks are being stored at a time."""
-_EPOCH_MAX = 32_000
 
 
 class ScheduleOwners(Protocol):
@@ -110,10 +111,10 @@ class Scheduler:
         self._due: dict[str, dict[str, None]] = {}
         """The names of the due schedules, in order, for each topic that has a task to send them."""
         self._deliveries: dict[TopicPartition, _Delivery] = {}
-        self._producers: dict[TopicPartition, tuple[int, int]] = {}
+        self._producers: dict[TopicPartition, OutboxProducer] = {}
         self._throttled_until_s: dict[str, float] = {}
         self._storing = asyncio.Semaphore(_TOPICS_AT_ONCE)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         for partition in table.outbox:
             self._start_delivery(partition)
         self.plan(table)
@@ -123,8 +124,7 @@ class Scheduler:
         self.table.close()
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel_nowait()
 
     async def catch_up(self) -> None:
         """Send the ticks that are due now, and return when they are stored or have failed."""
@@ -178,15 +178,9 @@ class Scheduler:
                 entry.wake_ms = None
                 if topic not in self._due:
                     self._due[topic] = {}
-                    self._start(self._send_due(topic))
+                    self._tasks.start(self._send_due(topic))
                 self._due[topic][name] = None
         self._set_timer()
-
-    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
 
     # -- sending -----------------------------------------------------------------------------------------------------
 
@@ -307,15 +301,11 @@ class Scheduler:
     # -- the outbox --------------------------------------------------------------------------------------------------
 
     async def _next_producer(self, partition: TopicPartition) -> tuple[int, int]:
-        """An id and an epoch for one batch. A new epoch starts at sequence 0, whatever the partition remembers."""
-        producer_id, epoch = self._producers.get(partition, (NO_PRODUCER, _EPOCH_MAX))
-        if epoch == _EPOCH_MAX:
-            producer_id, epoch = await self._services.new_producer_id(), -1
-        self._producers[partition] = producer_id, epoch + 1
-        return producer_id, epoch + 1
+        producer = self._producers.setdefault(partition, OutboxProducer(self._services.new_producer_id))
+        return await producer.next()
 
     def _start_delivery(self, partition: TopicPartition) -> None:
-        self._deliveries[partition] = _Delivery(self._start(self._deliver(partition)))
+        self._deliveries[partition] = _Delivery(self._tasks.start(self._deliver(partition)))
 
     async def _deliver(self, partition: TopicPartition) -> None:
         delivery = self._deliveries[partition]

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from logmq.background import Tasks
 from logmq.broker.transactions.ending import Endings
 from logmq.broker.transactions.table import Forgotten, TransactionTable
 from logmq.broker.transactions.transaction import (
@@ -86,7 +87,7 @@ class TransactionCoordinator:
         """Producer ids whose later epochs may have been given out already. Their next epoch is a new id instead."""
         self._first_producer_id = table.store.epochs.loss.first_producer_id
         self._timer: asyncio.TimerHandle | None = None
-        self._sweeps: set[asyncio.Task[None]] = set()
+        self._sweeps = Tasks()
         self._seen: set[tuple[str, int]] = set()
         """The ids and last decisions of the transactions that were open at the last check."""
         self._unused_s = clock.monotonic()
@@ -95,17 +96,14 @@ class TransactionCoordinator:
     def start(self) -> None:
         """Finish what a former coordinator has begun, and abort what times out, from now on."""
         self._timer = asyncio.get_running_loop().call_later(TRANSACTION_CHECK_INTERVAL_S, self.start)
-        sweep = asyncio.ensure_future(self.sweep())  # an earlier one may still wait for a partition without a leader
-        self._sweeps.add(sweep)
-        sweep.add_done_callback(self._sweeps.discard)
+        self._sweeps.start(self.sweep())  # an earlier one may still wait for a partition without a leader
 
     def close(self) -> None:
         """Stop, since another broker takes these ids over."""
         self.table.close()
         if self._timer is not None:
             self._timer.cancel()
-        for sweep in self._sweeps:
-            sweep.cancel()
+        self._sweeps.cancel_nowait()
 
     def _state_of(self, id: str) -> TransactionState | None:
         """Raises: TableIncomplete: an unreadable row may be a decision that only some partitions know.

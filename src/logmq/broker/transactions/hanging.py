@@ -14,10 +14,11 @@ still has a coordinator, and aborts the rest.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection, Coroutine
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from logmq.background import Tasks
 from logmq.broker.groups.groups import Groups
 from logmq.broker.transactions.ending import marker_append
 from logmq.broker.transactions.table import Forgotten, TransactionTable
@@ -55,12 +56,10 @@ class HangingTransactions:
         """What was undecided at the last check."""
         self._orphans: set[Participant] = set()
         """What of that had no coordinator."""
-        self._tasks: set[asyncio.Future[None]] = set()
+        self._tasks = Tasks()
 
-    def _start(self, work: Callable[..., Awaitable[None]], *arguments: object) -> None:
-        task = asyncio.ensure_future(work(*arguments))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+    def _start(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
+        self._tasks.start(work(*arguments))
 
     # -- a single broker ---------------------------------------------------------------------------------------------
 

@@ -20,6 +20,7 @@ from typing import Any, cast
 
 from msgspec import Struct
 
+from logmq.background import Tasks
 from logmq.errors import InvalidJobRequest, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
@@ -61,7 +62,7 @@ class KeptLocks:
         self._is_arming = False
         self._probed: dict[KafkaContext, int] = {}
         """The connections that may keep locks, each with the shortest lock time that it has had."""
-        self._renewing: set[asyncio.Task[None]] = set()
+        self._renewing = Tasks()
 
     def taken(self, group: str, taken: Sequence[Taken], context: KafkaContext) -> None:
         """Keep the locks of jobs that are about to be sent on this connection."""
@@ -144,9 +145,7 @@ class KeptLocks:
             require_work(kept.context.access, id.group, [id.topic])
             kept.context.broker.queues.extend_overdue(id.group, _extension(id, kept, sorted(kept.offsets)))
         except LogMQError:
-            task = asyncio.create_task(self._renew(id, kept, [sorted(kept.offsets)]))
-            self._renewing.add(task)
-            task.add_done_callback(self._renewing.discard)
+            self._renewing.start(self._renew(id, kept, [sorted(kept.offsets)]))
 
     async def _renew(self, id: _LockId, kept: _Kept, parts: list[list[int]]) -> None:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are then tried singly."""

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 
 from logmq.log_relay import logger
+from logmq.pacing import Backoff
 from logmq.storage.cluster.formats import BROKERS, MOVED, Head, decode_head, encode_head, head_key, successor
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Keys, Presence, ServiceTimeout, until_answered
 
@@ -63,7 +64,7 @@ class Leadership:
         expected = self._expected(heads.keys() | set(also))
         puts = {head_key(lane): encode_head(head) for lane, head in heads.items()}
         revision: int | None = None
-        pause_s = RETRY_S
+        backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while revision is None:
             try:
                 revision = await self.keys.commit(expected, puts)
@@ -72,8 +73,7 @@ class Leadership:
             if revision is None:
                 revision = await self._resolve_outcome(expected, heads)
             if revision is None:
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RETRY_MAX_S)
+                await asyncio.sleep(backoff.next_pause_s())
         for lane, head in heads.items():
             self.heads[lane] = head
             self._revisions[lane] = revision

@@ -33,6 +33,7 @@ from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, Un
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX
 from logmq.log_relay import logger
 from logmq.model import Format, SettingValue, TopicMetadata
+from logmq.pacing import Backoff
 from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.services.services import (
@@ -403,7 +404,9 @@ class ClusterMeta:
     ) -> tuple[Fields, Fields | None]:
         """Carry out a change once; returns the new counters and topic. Raises: Unavailable, and as `change`."""
         made: dict[str, tuple[Fields, Fields | None]] = {}
-        reason, pause_s = "no response", RETRY_S
+        reason = "no response"
+        pause_s = RETRY_S
+        backoff = Backoff(2 * RETRY_S, RETRY_MAX_S)
         try:
             async with asyncio.timeout(time_max_s), self._lock:
                 while True:
@@ -432,7 +435,7 @@ class ClusterMeta:
                         if str(error) != reason:  # log each reason once, not at each attempt
                             reason = str(error)
                             _log.warning("etcd did not answer a metadata change; retrying", extra={"reason": reason})
-                        pause_s = min(2 * pause_s, RETRY_MAX_S)
+                        pause_s = backoff.next_pause_s()
                     await asyncio.sleep(pause_s)
         except TimeoutError:
             raise Unavailable(f"timed out changing the metadata in etcd: {reason}") from None

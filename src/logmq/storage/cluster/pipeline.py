@@ -27,6 +27,7 @@ from logmq.limits import CLUSTER_OBJECT_SIZE_MAX, CLUSTER_OBJECTS_IN_FLIGHT
 from logmq.log_relay import logger
 from logmq.metrics import ClusterMetrics
 from logmq.model import Octets, TopicPartition
+from logmq.pacing import Backoff
 from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.formats import WAL, Head, ProducerMark, lane_of
 from logmq.storage.cluster.lane import Lane
@@ -292,7 +293,7 @@ class Pipeline:
 
         Raises: NotLeader, Unavailable: the object is no longer needed.
         """
-        delay_s = RETRY_S
+        backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while any(parts):
             began = self._clock.monotonic()
             try:
@@ -305,8 +306,7 @@ class Pipeline:
                     raise self.failure from None
                 self._metrics.put_retries += 1
                 _log.warning("writing an object failed; retrying", extra={"object": name, "reason": str(error)})
-                await asyncio.sleep(delay_s)
-                delay_s = min(2 * delay_s, RETRY_MAX_S)
+                await asyncio.sleep(backoff.next_pause_s())
 
     @property
     def last_object_number(self) -> int:

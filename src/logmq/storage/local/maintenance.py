@@ -16,6 +16,7 @@ from logmq.errors import RetriableError, Unavailable, UnknownTopic
 from logmq.limits import JOURNAL_FILE_COUNT_MAX
 from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format
+from logmq.pacing import Backoff
 from logmq.storage.engine import HeldFrom
 from logmq.storage.local import date_note
 from logmq.storage.local.checkpointer import CheckpointPlan
@@ -84,7 +85,7 @@ class LocalMaintenance:
         self._checkpoint_allowed = clock.monotonic()
         self._retention_due = clock.monotonic()
         self._drops_due = clock.monotonic()
-        self._drop_retry_s = 1.0
+        self._drop_backoff = Backoff(2.0, DROP_RETRY_MAX_S)
         self.retention = Retention(recovered.logs, commits, clock, config.retention_check_interval_ms, self)
         self.erasure = LocalErasure(recovered.logs, commits, clock, config.checkpoint_interval_ms, self)
         compacted = [log for log in recovered.logs.values() if log.is_compacted]
@@ -267,14 +268,14 @@ class LocalMaintenance:
             topics = [topic for topic in await meta.dropping() if topic.name in names]
             await self.between_checkpoints(lambda: delete_logs(self._files, topics, self._opened.delete))
         except (OSError, RetriableError) as error:
-            self._drop_retry_s = min(DROP_RETRY_MAX_S, 2 * self._drop_retry_s)
-            self._drops_due = self._clock.monotonic() + self._drop_retry_s
+            pause_s = self._drop_backoff.next_pause_s()
+            self._drops_due = self._clock.monotonic() + pause_s
             _log.warning(
                 "cannot delete the files of dropped topics; will retry",
-                extra={"reason": str(error), "again_in_s": self._drop_retry_s},
+                extra={"reason": str(error), "again_in_s": pause_s},
             )
             return
-        self._drop_retry_s = 1.0
+        self._drop_backoff.reset()
         meta.unfinished_drops -= names
         for name in names:
             await meta.finish_drop(name)

@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from logmq.background import Tasks
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, check_join
 from logmq.broker.groups.classic.member import Caller, JoinRequest, JoinResult, SyncResult
@@ -46,7 +47,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         self._topics = coordinator.topics
         self._settings = coordinator.settings
         self._image = NO_TOPICS
-        self._keeping: set[asyncio.Task[None]] = set()
+        self._keeping = Tasks()
         """Writes that nobody waits for."""
 
     # -- members -----------------------------------------------------------------------------------------------------
@@ -297,6 +298,4 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
             with suppress(NotLeader, NotCoordinator):
                 await self._keep(group)
 
-        task = asyncio.ensure_future(keep())
-        self._keeping.add(task)
-        task.add_done_callback(self._keeping.discard)
+        self._keeping.start(keep())

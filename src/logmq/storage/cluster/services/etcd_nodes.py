@@ -28,6 +28,7 @@ from etcd3aio.kv import KVService, prefix_range_end
 from etcd3aio.lease import LeaseService
 from etcd3aio.maintenance import MaintenanceService
 
+from logmq.background import Tasks
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.log_relay import logger
@@ -169,7 +170,7 @@ class Nodes:
         self._asked = 0
         self._token: str | None = None
         self._logging_in: asyncio.Task[None] | None = None
-        self._retiring: set[asyncio.Task[None]] = set()
+        self._retiring = Tasks()
 
     async def ask(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
         """Make a call to the node of this number, or the one to use now. Raises: ServiceTimeout.
@@ -214,9 +215,7 @@ class Nodes:
         self._nodes[number].set_token(self._token)
         _log.info("loaded new certificates for etcd", extra={"endpoint": endpoint})
 
-        retiring = asyncio.create_task(_close_later(old))
-        self._retiring.add(retiring)
-        retiring.add_done_callback(self._retiring.discard)
+        self._retiring.start(_close_later(old))
 
     def _leave(self, number: int) -> None:
         if number == self._asked:  # else a concurrent call has done so
@@ -288,9 +287,7 @@ class Nodes:
 
     async def close(self) -> None:
         """Close the connections."""
-        for retiring in self._retiring:
-            retiring.cancel()
-        await asyncio.gather(*self._retiring, return_exceptions=True)
+        await self._retiring.cancel()
         for node in self._nodes:
             await node.channel.close()
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from logmq.model import Octets
+from logmq.pacing import Backoff
 from logmq.storage.local.backup.format import HISTORY, PACKS, RECENT, STATES, StoreUnusable
 from logmq.storage.objects.connecting import directory_of, open_objects, probe
 from logmq.storage.objects.contract import Objects, ServiceTimeout
@@ -63,7 +64,8 @@ class RetryingObjects:
         """Requests that have failed, and have no answer yet."""
 
     async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
-        attempt, pause_s = 0, RETRY_S
+        attempt = 0
+        backoff = Backoff(RETRY_S, _RETRY_MAX_S)
         try:
             while True:
                 self.request_count += 1
@@ -74,8 +76,7 @@ class RetryingObjects:
                     self.failure_count += 1
                     self.retrying_count += attempt == 1
                     self._on_failure(error, attempt)
-                await asyncio.sleep(pause_s)
-                pause_s = min(_RETRY_MAX_S, 2 * pause_s)
+                await asyncio.sleep(backoff.next_pause_s())
         finally:
             self.retrying_count -= attempt > 0
 

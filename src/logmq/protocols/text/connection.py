@@ -1,4 +1,4 @@
-"""A text client's connection: the layer between its transport and the broker.
+"""A text client's connection: decides when each request may run, and when the transport is read.
 
     chunk --> parser --> requests, one by one --> broker --> answers, in the order of the requests
 
@@ -11,37 +11,38 @@ overlaps with earlier DONE lines. Single DONE and TAKE lines are gathered, too (
 While requests are blocked (by a task, a full queue, or a client that does not read its answers), the transport is not
 read. So one chunk, one message and the queue bound what is kept for a client. During a TAKE it is read a little
 further, to notice when the client goes away.
+
+pipeline.py carries out the requests that overlap, and admission.py checks and refuses requests.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from enum import Enum
 from math import inf
 from typing import TYPE_CHECKING, Any
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.producing.partitioner import Partitioner
 from logmq.clock import Clock
 from logmq.config import Config
-from logmq.errors import LogMQError, NotAuthorized
+from logmq.errors import LogMQError
 from logmq.limits import (
     COMMAND_LINE_SIZE_MAX,
     KIB,
     LOGIN_ATTEMPTS_MAX,
-    LOGIN_REQUEST_SIZE_MAX,
     LOGIN_TIME_MAX_S,
     READ_SIZE,
 )
 from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name, session_of
 from logmq.protocols.connection import ClientConnection, Overdue
-from logmq.protocols.ingest import ClientOrigin, ProducedValues, produce_values, produce_values_nowait
+from logmq.protocols.ingest import ClientOrigin
 from logmq.protocols.text import producing
-from logmq.protocols.text.accounts import BEFORE_LOGIN, not_authenticated
-from logmq.protocols.text.answers import BYE, UNEXPECTED, code_of, error_line
-from logmq.protocols.text.auditing import audit_done, audit_refused
+from logmq.protocols.text.accounts import BEFORE_LOGIN
+from logmq.protocols.text.admission import Admission
+from logmq.protocols.text.answers import BYE, UNEXPECTED, error_line
+from logmq.protocols.text.auditing import audit_done
 from logmq.protocols.text.commands import check_rights
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.errors import IdleTooLong, LoginTooSlow, RequestTooSlow
@@ -49,7 +50,8 @@ from logmq.protocols.text.gathering import Gatherer
 from logmq.protocols.text.handlers import AWAITED, IMMEDIATE
 from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.parser import Parser
-from logmq.protocols.text.preparing import is_prepared, prepare
+from logmq.protocols.text.pipeline import Pipeline
+from logmq.protocols.text.preparing import prepare
 from logmq.protocols.text.reading import ChunkCursor, ConsumeRun, MessageReading, Reading, ReadingStep, resolve
 from logmq.protocols.text.reading_loop import ReadingLoop
 from logmq.protocols.text.requests import (
@@ -68,7 +70,7 @@ from logmq.protocols.text.requests import (
     Send,
     Take,
 )
-from logmq.security.access import Access, Operation, ResourceType
+from logmq.security.access import Access
 from logmq.security.security import Security
 from logmq.security.session import Session
 
@@ -84,9 +86,6 @@ hold a hundred thousand."""
 
 _UPLOAD_RATE_MIN = 64 * KIB
 """Each time this many bytes of an unfinished message have arrived, its deadline moves by a second."""
-
-_PARTITIONER = Partitioner()
-"""Shared, so that clients that connect for a single SEND do not all choose the same partition."""
 
 _READ_AHEAD_SIZE = 64 * KIB
 """Bytes that a client may send after a TAKE before the transport is no longer read."""
@@ -109,15 +108,19 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     """Processes a client's requests and answers them, both in order."""
 
     __slots__ = (
-        "_begun_count", "_broker", "_clock", "_config", "_cursor", "_ending", "_failed_logins", "_following",
-        "_gatherer", "_held", "_in_flight", "_jobs", "_origin", "_output", "_parser", "_prepared", "_reading_loop",
-        "_security", "_session", "_taking", "_task", "_worker",
+        "_admission", "_begun_count", "_broker", "_clock", "_config", "_context", "_cursor", "_ending",
+        "_failed_logins", "_following", "_gatherer", "_held", "_in_flight", "_jobs", "_output", "_parser",
+        "_pipeline", "_prepared", "_reading_loop", "_security", "_session", "_taking", "_task", "_worker",
     )  # fmt: skip
 
     _session: Session
-    _origin: ClientOrigin
+    _context: TextContext
+    _admission: Admission
+    _parser: Parser
+    _pipeline: Pipeline
+    _in_flight: producing.InFlight
     _reading_loop: ReadingLoop
-    """These three are set by `connection_made`."""
+    """These are set by `connection_made`."""
     _jobs: JobGatherer
     """Set together with `_worker`."""
 
@@ -141,11 +144,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._failed_logins = 0
         self._begun_count = -1
         """The parser's count of unfinished requests when the deadlines were last checked."""
-        self._parser = Parser(self._message_size_max)
         self._output = TextOutput()
         self._cursor = ChunkCursor(broker)
         self._ending = _IN_USE
-        self._in_flight = producing.InFlight()
         self._held: Request | None = None
         """The next request, which has to wait."""
         self._prepared: Request | None = None
@@ -164,7 +165,13 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """Start to serve the client."""
         super().connection_made(transport)
         self._session = session_of(transport, self._security, "text")
-        self._origin = ClientOrigin(self._broker, self._clock, self._session, self._security)
+        self._context = TextContext(self._broker, self._security, self._session)
+        self._admission = Admission(self._context, self._config, self._output)
+        self._parser = Parser(self._admission.message_size_max)
+
+        origin = ClientOrigin(self._broker, self._clock, self._session, self._security)
+        self._pipeline = Pipeline(origin, self._gatherer, self._admission, self._output, self._appended)
+        self._in_flight = self._pipeline.in_flight
         self._output.open(self.transport)
         self._reading_loop = ReadingLoop(self._broker, self._session, self._output, self._is_half_closed)
 
@@ -224,9 +231,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         super().connection_lost(exc)
         self._output.close()
         self._cursor.forget()
-        self._parser = Parser(self._message_size_max)
+        self._parser = Parser(self._admission.message_size_max)
         self._held = None
-        self._in_flight.clear()
+        self._pipeline.close()
         if self._following is not None and self._task is not None:
             self._task.cancel()
         self._stop_taking()
@@ -276,7 +283,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._held = request
             self._block_on(self._wait_for_rules(freshness))
         elif not self._session.admitted and type(request) not in BEFORE_LOGIN:
-            self._refuse_unauthenticated(request)
+            self._admission.refuse_unauthenticated(request)
         elif type(request) is ProduceMessages:
             if self._has_capacity():
                 self._produce(request)
@@ -285,9 +292,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         elif type(request) is Blank:
             pass
         elif type(request) is Done and not self._in_flight.has_appends and self._has_capacity():
-            self._finish_job(request)
+            self._pipeline.finish_job(self._worker or self._new_worker(), request)
         elif type(request) is Send and self._has_capacity():
-            self._block_on(self._send(request))
+            self._block_on(self._pipeline.send(request))
         elif self._in_flight:
             self._held = request
         else:
@@ -296,22 +303,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     def _has_capacity(self) -> bool:
         return self._in_flight.size < self._config.connection_queue_size_bytes
 
-    def _refuse_unauthenticated(self, request: Request) -> None:
-        """Answer each line of a request with the error that the client has to log in first."""
-        count = 1
-        if type(request) is ProduceMessages:
-            count = sum(map(len, request.payloads))
-        elif type(request) is Consume:
-            count = len(request.offsets)
-        error = not_authenticated()
-        counted = self._broker.metrics.text[request.command]
-        counted.count += count
-        counted.failed(code_of(error), count)
-        self._output.write(error_line(error) * count)
-
     def _answer(self, request: Request) -> None:
         """Answer a request that does not overlap with others, or start a task that will."""
-        if self._prepared is not request and self._needs_other_brokers(request):
+        if self._prepared is not request and self._admission.needs_other_brokers(request):
             self._held = request
             self._block_on(self._prepare(request))
             return
@@ -324,10 +318,10 @@ class TextConnection(ClientConnection, asyncio.Protocol):
                 check_rights(access, request)
             self._execute(request, access)
         except LogMQError as error:
-            self._refuse(request, error)
+            self._admission.refuse(request, error)
         except Exception:
             _log.exception("a request failed with an unexpected error")
-            self._refuse(request, UNEXPECTED)
+            self._admission.refuse(request, UNEXPECTED)
 
     def _execute(self, request: Request, access: Access) -> None:
         match request:
@@ -336,7 +330,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             case Take():
                 self._take(request)
             case Invalid(error):
-                self._refuse(request, error)
+                self._admission.refuse(request, error)
             case ConsumeEdge(partition, edge):
                 offset = resolve(self._broker, partition, edge)
                 self._read(ConsumeRun(self._cursor, partition, [offset], is_at_earliest=edge is Edge.EARLIEST))
@@ -348,19 +342,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
                 self._output.write(BYE)
                 self._ending = _Ending.CLOSE
             case _ if type(request) in IMMEDIATE:
-                self._output.write(IMMEDIATE[type(request)](self._context(), request))
+                self._output.write(IMMEDIATE[type(request)](self._context, request))
             case _:
                 self._block_on(self._answer_later(request))
-
-    def _needs_other_brokers(self, request: Request) -> bool:
-        """Whether other brokers have to be asked first. They are not for a client without the right to the request."""
-        if is_prepared(self._broker, request):
-            return False
-        try:
-            check_rights(self._session.access, request)
-        except LogMQError:
-            return False
-        return True
 
     async def _prepare(self, request: Request) -> None:
         """Ask other brokers for what the held request needs."""
@@ -374,22 +358,14 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     async def _answer_later(self, request: Request) -> None:
         principal = self._session.principal
         try:
-            self._output.write(await AWAITED[type(request)](self._context(), request))
+            self._output.write(await AWAITED[type(request)](self._context, request))
             audit_done(self._security.audit, self._session, principal, request)
         except LogMQError as error:
-            self._refuse(request, error)
+            self._admission.refuse(request, error)
             if type(request) is Authenticate:
                 self._failed_logins += 1
                 if self._failed_logins >= LOGIN_ATTEMPTS_MAX:
                     self._ending = _Ending.CLOSE
-
-    def _context(self) -> TextContext:
-        return TextContext(self._broker, self._security, self._session)
-
-    def _refuse(self, request: Request, error: LogMQError) -> None:
-        self._broker.metrics.text[request.command].failed(code_of(error))
-        audit_refused(self._security.audit, self._session, request, error)
-        self._output.write(error_line(error))
 
     def _block_on(self, work: Coroutine[Any, Any, None]) -> None:
         """Let the requests wait until the work is done."""
@@ -421,46 +397,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._held = request
             self._block_on(bucket.paid(lambda: self._held is None))
             return
-        self._gatherer.flush()  # the client may have an earlier message there
-        produced = produce_values_nowait(self._origin, request.partitions, request.payloads, request.size)
-        if produced is None:
-            self._block_on(self._produce_later(request))
-        else:
-            self._track(request, produced)
-
-    async def _produce_later(self, request: ProduceMessages) -> None:
-        """Store the messages of a request that names a topic or a partition which this broker does not know yet."""
-        produced = await produce_values(self._origin, request.partitions, request.payloads, request.size)
-        if not self._is_gone:
-            self._track(request, produced)
-
-    def _track(self, request: ProduceMessages, produced: ProducedValues) -> None:
-        """Count the messages of a request, and answer them once they are committed."""
-        pending = producing.PendingProduce(request, produced)
-        self._broker.metrics.text[ProduceMessages.command].count += sum(map(len, request.payloads))
-        if self._session.rates.produce is not None:
-            self._session.rates.produce.spend(request.size)
-        self._in_flight.add(pending)
-        if pending.future is None or pending.future.done():
-            self._write_answers()
-        else:
-            pending.future.add_done_callback(self._appended)
-
-    async def _send(self, request: Send) -> None:
-        self._broker.metrics.text[Send.command].count += 1
-        if (bucket := self._session.rates.produce) is not None:
-            await bucket.paid(lambda: self._is_gone)
-            if self._is_gone:
-                return
-        self._gatherer.flush()  # the client may have an earlier message there
-        try:
-            pending = await producing.send(self._origin, _PARTITIONER, request)
-        except LogMQError as error:
-            self._in_flight.add(producing.Refused(Send.command, error))
-            self._write_answers()
-            return
-        self._in_flight.add(pending)
-        pending.future.add_done_callback(self._appended)
+        if not self._pipeline.produce_nowait(request):
+            self._block_on(self._pipeline.produce(request))
 
     def answered(self, answer: bytes) -> None:
         """Answer a message that was gathered; it precedes all other appends in flight."""
@@ -477,26 +415,11 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """Answer the appends that are done, and take the requests that were waiting for them."""
         if self._is_gone:
             return
-        self._write_answers()
+        self._pipeline.write_answers()
         if self._held or self._is_paused or self._ending is not _IN_USE:
             self._process_requests()
         else:
             self._output.flush()
-
-    def _write_answers(self) -> None:
-        """Answer the appends that are done, up to the first one that is not."""
-        for pending in self._in_flight.take_done():
-            self._output.write(pending.answers())
-            if pending.errors:
-                self._note_refusals(pending.command, pending.errors)
-
-    def _note_refusals(self, command: str, refusals: Sequence[producing.Refusal]) -> None:
-        """Count the lines that failed, and audit those that the client had no right to."""
-        for error, count in refusals:
-            self._broker.metrics.text[command].failed(code_of(error), count)
-            if isinstance(error, NotAuthorized):
-                for _ in range(count):
-                    self._security.audit.refused(self._session, command, str(error))
 
     # -- jobs --------------------------------------------------------------------------------------------------------
 
@@ -505,7 +428,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
         name = client_name(self.transport.get_extra_info("peername"), self._session.address)
         self._jobs = self._gatherer.for_jobs()
-        self._worker = Worker(self._context(), name, self._output, self._refuse)
+        self._worker = Worker(self._context, name, self._output, self._admission.refuse)
         return self._worker
 
     def _take(self, request: Take) -> None:
@@ -535,22 +458,6 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         is_taking = self._taking is not None or type(self._held) is Take
         return is_taking and self._parser.unparsed_size <= _READ_AHEAD_SIZE
 
-    def _finish_job(self, request: Done) -> None:
-        self._broker.metrics.text[Done.command].count += 1
-        try:
-            pending = (self._worker or self._new_worker()).done(request)
-        except LogMQError as error:
-            self._in_flight.add(producing.Refused(Done.command, error))
-            self._write_answers()
-            return
-        self._in_flight.add(pending)
-        pending.future.add_done_callback(self._job_finished)
-
-    def _job_finished(self, future: asyncio.Future[bytes]) -> None:
-        if not future.cancelled():  # which happens only when the loop stops
-            future.exception()  # asyncio would log it if the client has gone
-            self._appended()
-
     # -- reading -----------------------------------------------------------------------------------------------------
 
     def _read(self, reading: Reading) -> None:
@@ -579,17 +486,6 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._held = self._parser.next_request()
         if self._task is not None and (self._held is not None or self._parser.awaits_body):
             self._task.cancel()
-
-    def _message_size_max(self, topic: str) -> int:
-        session = self._session
-        if not session.admitted:
-            return LOGIN_REQUEST_SIZE_MAX
-        if session.access.limited and not session.access.may(Operation.WRITE, ResourceType.TOPIC, topic):
-            return self._config.message_size_max_bytes  # a topic's own limit would reveal that it exists
-        try:
-            return self._broker.topics.get(topic).settings.message_size_max_bytes
-        except LogMQError:
-            return self._config.message_size_max_bytes
 
     def _update_reading(self) -> None:
         """Read from the transport unless requests are blocked; during a FOLLOW until a line ends it."""
@@ -638,7 +534,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         if self._ending is _Ending.EOF:
             unfinished = self._parser.end()
             if isinstance(unfinished, Invalid):
-                self._refuse(unfinished, unfinished.error)
+                self._admission.refuse(unfinished, unfinished.error)
         self._ending = _Ending.CLOSE
         self._output.flush()
         self._close()

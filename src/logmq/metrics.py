@@ -254,18 +254,15 @@ class LoginMetrics:
 
 
 class Metrics:
-    """All counters of one broker."""
+    """The counters of one broker. Those of logins, quotas and the audit log belong to `Security`."""
 
-    __slots__ = ("audit", "connections", "http", "kafka", "logins", "quotas", "storage", "text", "tls")
+    __slots__ = ("connections", "http", "kafka", "storage", "text", "tls")
 
-    def __init__(self, storage: StorageMetrics | None = None) -> None:
-        """`storage` are the counters of the broker's store."""
+    def __init__(self, storage: StorageMetrics | None = None, tls: TlsMetrics | None = None) -> None:
+        """`storage` are the counters of the broker's store, and `tls` those of its TLS context."""
         self.storage = storage or StorageMetrics()
         self.connections = ConnectionMetrics()
-        self.tls = TlsMetrics()
-        self.quotas = QuotaMetrics()
-        self.audit = AuditMetrics()
-        self.logins = LoginMetrics()
+        self.tls = tls or TlsMetrics()
         self.text = ProtocolMetrics()
         """By command."""
         self.kafka = ProtocolMetrics()

@@ -6,10 +6,10 @@ No part imports this module. Each gets what it uses as arguments, and most of th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.background import Tasks
 from logmq.broker.cluster import ClusterAccess, make_cluster
@@ -34,7 +34,7 @@ from logmq.errors import (
     StartupError,
     UnknownTopic,
 )
-from logmq.metrics import Metrics
+from logmq.metrics import Metrics, TlsMetrics
 from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Membership, Meta
 
@@ -47,6 +47,10 @@ if TYPE_CHECKING:
     from logmq.broker.schedules.scheduler import ScheduleOwners
     from logmq.broker.schedules.schedules import Schedules
     from logmq.broker.streams.streams import Streams
+
+    class Users(QueueUsers, ScheduleOwners, Protocol):
+        """The rights and quotas of those on whose behalf queues and schedules act."""
+
 
 _REFRESH_TIME_MAX_S = 3.0
 """Enough to give up on one node of etcd and ask the next."""
@@ -64,6 +68,8 @@ class BrokerCore(TopicLogs):
         cluster: ClusterAccess,
         cluster_id: str,
         topics: Iterable[TopicMetadata],
+        users: Callable[[], Users | None],
+        tls_metrics: TlsMetrics | None,
     ) -> None:
         routed = cluster.routed
         super().__init__(store, Topics(meta, store, config, topics, routed, alone=routed is None), cluster)
@@ -72,16 +78,15 @@ class BrokerCore(TopicLogs):
         self._meta = meta
         self._clock = clock
         self.started_ms = clock.now_ms()
-        self.metrics = Metrics(store.metrics)
+        self.metrics = Metrics(store.metrics, tls_metrics)
         """Counters since the start; protocols count their requests here."""
         self.health = Health(store, cluster.membership)
         self.producer_ids = ProducerIds(meta, clock, self._known_producer_ids)
-        self.queue_users: QueueUsers | None = None
-        """None until the server has loaded the users, which it does for the first client."""
-        self._schedule_owners: ScheduleOwners | None = None
+        self._users = users
         self.queue_registry = QueueRegistry(meta)
         """Which groups have queues, and for which topics."""
-        router, settings = cluster.router, GroupSettings(meta, config, self.queue_registry)
+        router = cluster.router
+        settings = GroupSettings(meta, config, self.queue_registry)
         self.groups = Groups(
             store, self.topics, settings, self.queue_registry, lambda: self.queues, config, clock, router
         )
@@ -121,15 +126,21 @@ class BrokerCore(TopicLogs):
         clock: Clock,
         membership: Membership | None = None,
         peering: Peering | None = None,
+        *,
+        users: Callable[[], Users | None] = lambda: None,
+        tls_metrics: TlsMetrics | None = None,
     ) -> BrokerCore:
         """Start a broker on an opened engine; reads committed offsets back. Without `peering` it is the only broker.
 
+        `users` returns None until the users are loaded, which a broker inside a program does for its first client.
         Raises: DiskFull, Unavailable, StartupError: a migration into this store was interrupted.
         """
-        cluster_id, topics = await meta.cluster_id(), await meta.topics()
+        cluster_id = await meta.cluster_id()
+        topics = await meta.topics()
         if any(topic.name == MARK for topic in topics):
             raise StartupError("a migration into this store was interrupted: run the same `logmq migrate` again")
-        broker = cls(meta, store, config, clock, make_cluster(store, config, membership, peering), cluster_id, topics)
+        cluster = make_cluster(store, config, membership, peering)
+        broker = cls(meta, store, config, clock, cluster, cluster_id, topics, users, tls_metrics)
         await broker._load()
         return broker
 
@@ -201,7 +212,7 @@ class BrokerCore(TopicLogs):
             clock=self._clock,
             report_group=self.group_admin.report,
             new_producer_id=self.producer_ids.next,
-            users=lambda: self.queue_users,
+            users=self._users,
         )
         return Queues(services, self._own_store)
 
@@ -219,9 +230,8 @@ class BrokerCore(TopicLogs):
         """Whether a schedule was ever set."""
         return SCHEDULES_TOPIC in self.topics.names()
 
-    async def start_schedules(self, owners: ScheduleOwners) -> None:
+    async def start_schedules(self) -> None:
         """Start to send ticks, once the users are loaded. Raises: DiskFull, Unavailable."""
-        self._schedule_owners = owners
         if self.cluster.router is not None:
             self.cluster.router.serve(self.schedules)
         if not self.alone or self.has_schedules:
@@ -233,10 +243,9 @@ class BrokerCore(TopicLogs):
         from logmq.broker.schedules.scheduler import ScheduleServices  # noqa: PLC0415
         from logmq.broker.schedules.schedules import Schedules  # noqa: PLC0415
 
-        assert self._schedule_owners is not None
-        services = ScheduleServices(
-            self, self._clock, self._schedule_owners, lambda: self.key_placement, self.producer_ids.next
-        )
+        owners = self._users()
+        assert owners is not None
+        services = ScheduleServices(self, self._clock, owners, lambda: self.key_placement, self.producer_ids.next)
         return Schedules(services, self._own_store)
 
     # -- the schema registry -----------------------------------------------------------------------------------------

@@ -38,23 +38,18 @@ class Reception:
             self._connect = Handshakes(tls, silence_s=config.idle_timeout_ms / 1000).connect
 
     @classmethod
-    async def open(
+    def open(
         cls,
         sockets: Iterable[socket.socket],
         engine: Engine,
         broker: BrokerCore,
+        security: Security,
         config: Config,
         clock: Clock,
         stack: AsyncExitStack,
         tls: TlsContext | None,
     ) -> Reception:
-        """Load users and rules; `stack` closes what is opened. Raises: Unavailable, StartupError."""
-        security = await Security.open(engine.meta, config, clock)
-        stack.callback(security.close)
-        broker.queue_users = security
-        await broker.start_schedules(security)
-        broker.metrics.logins = security.metrics
-        broker.metrics.quotas, broker.metrics.audit = security.quotas.metrics, security.audit.metrics
+        """Prepare to serve clients; `stack` closes what is opened."""
         if config.cluster is not None:
             stack.callback(asyncio.create_task(security.follow(engine.membership.on_change)).cancel)
         peering = broker.cluster.peering

@@ -34,6 +34,7 @@ from logmq.server.sockets import address_of, bind_all, check_exposure
 from logmq.storage.engine import Engine
 
 if TYPE_CHECKING:
+    from logmq.security.security import Security
     from logmq.server.reception import Reception
     from logmq.server.tls import TlsContext
 
@@ -139,18 +140,29 @@ class Server:
             from logmq.server.peering import make_peering  # noqa: PLC0415 - a single broker does not load it
 
             peering = make_peering(engine.membership, self._tls, stack)
+        security: Security | None = None
         broker = await BrokerCore.start(
-            engine.meta, self._host.enter(engine.store), config, clock, membership=engine.membership, peering=peering
+            engine.meta,
+            self._host.enter(engine.store),
+            config,
+            clock,
+            membership=engine.membership,
+            peering=peering,
+            users=lambda: security,
+            tls_metrics=None if self._tls is None else self._tls.metrics,
         )
         stack.push_async_callback(broker.stop)
-        if self._tls is not None:
-            broker.metrics.tls = self._tls.metrics
 
         async def open_reception() -> Reception:
+            nonlocal security
             with loading():
+                from logmq.security.security import Security  # noqa: PLC0415
                 from logmq.server.reception import Reception  # noqa: PLC0415 - see `Clients`
 
-            return await Reception.open(sockets, engine, broker, config, clock, stack, self._tls)
+            security = await Security.open(engine.meta, config, clock)
+            stack.callback(security.close)
+            await broker.start_schedules()
+            return Reception.open(sockets, engine, broker, security, config, clock, stack, self._tls)
 
         clients = Clients(sockets, open_reception)
         stack.push_async_callback(clients.close)  # also after an error: sockets must not close while they are watched

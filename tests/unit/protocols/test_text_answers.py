@@ -33,6 +33,7 @@ PAGE = Path(logmq.__file__).parents[2] / "docs" / "reference" / "text-protocol.m
 
 
 _ELSEWHERE = (
+    "logmq.api.",
     "logmq.embedded.",
     "logmq.cli.",
     "logmq.client.",

@@ -60,9 +60,9 @@ def test_memory_is_bounded() -> None:
         failures.failed(f"user-{number}", f"address-{number}")
         failures.succeeded(f"user-{number}", f"address-{number}")
     failures.failed("x" * 8_000, "10.0.0.1")
-    assert len(failures._users._levels) == len(failures._addresses._levels) == LOGIN_PLACES_MAX
+    assert len(failures._users._buckets) == len(failures._addresses._buckets) == LOGIN_PLACES_MAX
     assert len(failures._proven) == LOGIN_PLACES_MAX
-    assert max(map(len, map(str, failures._users._levels))) <= USER_NAME_SIZE_MAX + 1
+    assert max(map(len, map(str, failures._users._buckets))) <= USER_NAME_SIZE_MAX + 1
 
 
 @pytest.mark.parametrize(

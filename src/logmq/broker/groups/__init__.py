@@ -5,7 +5,7 @@ the broker does. As in Kafka, the names `ConsumerGroup` and `consumer_group` are
 
 groups.py        all groups of this broker, with a coordinator for each partition
 coordinator.py   the groups of one partition: the registry of their types, commits, deletion and expiry
-group_type.py    what a type of group supplies
+group_type.py    what a type of group supplies, and what it needs from the coordinator
 classic/         the type for the classic protocol
 consumer/        the type for KIP-848
 share/           the type for groups that work on queues (KIP-932)
@@ -13,6 +13,6 @@ group_queues.py  what groups need from the queues
 offsets.py       the table of committed offsets and members; pending.py has those of undecided transactions
 admin.py         the administration of groups across all brokers; reports.py has its results
 subscription.py  the topics in the metadata that a member joins with
-refusal.py       the reasons why a group refuses a request
+refusal.py       the reasons why a group refuses a request; caller.py has the sender of one
 expected.py      clients that are about to join
 """

@@ -9,16 +9,20 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
-from logmq.broker.groups.classic.member import Caller
+from logmq.broker.groups.caller import Caller
+from logmq.broker.groups.expected import ExpectedMembers
+from logmq.broker.groups.group_queues import GroupQueues
+from logmq.broker.groups.offsets import CommittedOffsets
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import GroupOverview, MemberReport
+from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.topics import Topics
+from logmq.config import Config
 from logmq.limits import GROUPS_SIZE_MAX
 from logmq.model import TopicPartition
-
-if TYPE_CHECKING:
-    from logmq.broker.groups.coordinator import GroupCoordinator
 
 
 class GroupMachine(Protocol):
@@ -42,6 +46,54 @@ class GroupMachine(Protocol):
 
 
 G = TypeVar("G", bound=GroupMachine)
+Type = TypeVar("Type", bound="GroupType[Any]")
+
+
+class Coordinator(Protocol):
+    """What a type of group needs from the coordinator that holds all types."""
+
+    config: Config
+    topics: Topics
+    settings: GroupSettings
+    offsets: CommittedOffsets
+    expected: ExpectedMembers
+    queue_registry: QueueRegistry
+    queues: Callable[[], GroupQueues]
+    share: int
+    started_ms: int
+
+    @property
+    def closed(self) -> bool:
+        """Whether another broker has taken these groups over."""
+
+    @property
+    def count_max(self) -> int:
+        """The limit on groups with members, and on groups with offsets."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether no further group may get members."""
+
+    def now_ms(self) -> int:
+        """The time by which deadlines are set, in milliseconds of the monotonic clock."""
+
+    def exists(self, name: str) -> bool:
+        """Whether the group exists."""
+
+    def describe(self, name: str) -> GroupOverview:
+        """A group as it is listed. One that does not exist is DEAD."""
+
+    def is_share(self, name: str) -> bool:
+        """Whether the group works on queues."""
+
+    def check_not_share(self, name: str) -> None:
+        """Check that a group may read logs. Raises: GroupInUse."""
+
+    def groups_of(self, kind: type[Type]) -> Type:
+        """The groups of one type, which answer the requests of their members."""
+
+    def claim(self, name: str, claimant: GroupType[Any]) -> None:
+        """Make a group one of this type; the other types forget it."""
 
 
 class GroupType(ABC, Generic[G]):
@@ -50,7 +102,7 @@ class GroupType(ABC, Generic[G]):
     name: ClassVar[str]
     """As clients know the type, and as stored memberships name it."""
 
-    def __init__(self, coordinator: GroupCoordinator) -> None:
+    def __init__(self, coordinator: Coordinator) -> None:
         self.coordinator = coordinator
         self.groups: dict[str, G] = {}
         self.size = 0

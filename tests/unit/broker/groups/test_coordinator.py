@@ -15,9 +15,9 @@ from tests.contract.stores import Bench, LocalBackend, append
 from tests.unit.broker.groups.classic.scene import request, subscription
 
 from logmq.broker.groups import coordinator, group_type, offsets
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups
-from logmq.broker.groups.classic.member import Caller
 from logmq.broker.groups.coordinator import GroupCoordinator
 from logmq.broker.groups.offsets import CommittedOffsets, OffsetEntry, StoredOffset
 from logmq.broker.groups.refusal import GroupRefusal

@@ -13,8 +13,9 @@ from tests.contract.stores import Bench, make_backend
 from tests.unit.peers.network import Network
 
 from logmq.broker.groups.admin import GroupAdmin
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.groups import ClassicGroups
-from logmq.broker.groups.classic.member import NO_GENERATION, Caller, JoinProtocol, JoinRequest
+from logmq.broker.groups.classic.member import NO_GENERATION, JoinProtocol, JoinRequest
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.broker.groups.settings import GroupSettings

@@ -76,6 +76,11 @@ class HeldBroker:
 
     led = records
 
+    async def start_schedules(self, security: Security) -> None:
+        """Start them with the users of the test's choice."""
+        self.broker._users = lambda: security
+        await self.broker.start_schedules()
+
     @cached_property
     def streams(self) -> Streams:
         """Durable streams whose appends, also those to their table, can be held."""
@@ -270,7 +275,6 @@ async def stage(directory: Path, config: Config | None = None) -> AsyncIterator[
         intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
         broker = await BrokerCore.start(meta, store, config, clock)
         security = await Security.open(meta, config, clock)
-        broker.metrics.quotas = security.quotas.metrics
         try:
             yield Stage(HeldBroker(broker), security, config, clock, intake)
         finally:

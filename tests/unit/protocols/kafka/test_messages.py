@@ -22,6 +22,7 @@ ALL_VERSIONS = {
     api.name: [(api.key, version) for version in range(api.min_version, api.max_version + 1)] for api in APIS.values()
 }
 _ELSEWHERE = (
+    "logmq.api.",
     "logmq.embedded.",
     "logmq.cli.",
     "logmq.client.",

@@ -8,7 +8,8 @@ from typing import Any
 
 from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, fetch_fields
 
-from logmq.broker.groups.classic.member import NO_GENERATION, Caller
+from logmq.broker.groups.caller import Caller
+from logmq.broker.groups.classic.member import NO_GENERATION
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.broker.tables.table import NO_ROWS
 from logmq.model import OFFSETS_TOPIC, Format, TopicPartition

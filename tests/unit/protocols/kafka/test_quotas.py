@@ -143,6 +143,6 @@ async def test_held_up_time_is_counted(made: Stage) -> None:
     session = made.session()
     for _ in range(2):
         await session.ask("produce", VERSION, **PRODUCE)
-    await until(lambda: made.broker.metrics.quotas.produce.count == 1)
-    assert made.broker.metrics.quotas.produce.seconds == 1.0
-    assert made.broker.metrics.quotas.fetch.count == 0
+    await until(lambda: made.security.quotas.metrics.produce.count == 1)
+    assert made.security.quotas.metrics.produce.seconds == 1.0
+    assert made.security.quotas.metrics.fetch.count == 0

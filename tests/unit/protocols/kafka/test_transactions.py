@@ -13,7 +13,7 @@ from kio.schema.errors import ErrorCode
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import fetch_fields
 
-from logmq.broker.groups.classic.member import Caller
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.transactions.transaction import ProducerIdentity
 from logmq.config import HOUR

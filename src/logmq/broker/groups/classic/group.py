@@ -28,8 +28,8 @@ from collections.abc import Sequence
 from copy import copy
 from enum import StrEnum
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.member import (
-    Caller,
     ClassicMember,
     JoinedMember,
     JoinRequest,

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic import membership
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
-from logmq.broker.groups.classic.member import Caller, JoinRequest, JoinResult, SyncResult, Ticket
-from logmq.broker.groups.group_type import GroupType
+from logmq.broker.groups.classic.member import JoinRequest, JoinResult, SyncResult, Ticket
+from logmq.broker.groups.group_type import Coordinator, GroupType
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import CLASSIC, GroupOverview, MemberReport
 from logmq.broker.groups.subscription import CONSUMER, assigned_partitions
@@ -26,9 +27,6 @@ from logmq.limits import (
 )
 from logmq.log_relay import logger
 from logmq.model import TopicPartition
-
-if TYPE_CHECKING:
-    from logmq.broker.groups.coordinator import GroupCoordinator
 
 _log = logger(__name__)
 
@@ -79,7 +77,7 @@ class ClassicGroups(GroupType[ClassicGroup]):
 
     name = CLASSIC
 
-    def __init__(self, coordinator: GroupCoordinator) -> None:
+    def __init__(self, coordinator: Coordinator) -> None:
         super().__init__(coordinator)
         self._initial_delay_ms = coordinator.config.group_initial_rebalance_delay_ms
         self._tickets: set[tuple[str, asyncio.Future[Any]]] = set()

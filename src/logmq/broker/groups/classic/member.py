@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from logmq.broker.groups.caller import Caller as Caller  # noqa: PLC0414
 from logmq.broker.groups.refusal import GroupRefusal
 
 NO_GENERATION = -1
@@ -86,13 +87,6 @@ class SyncResult(Struct, frozen=True):
     protocol_type: str | None = None
     protocol_name: str | None = None
     assignment: bytes = b""
-
-
-class Caller(Struct, frozen=True):
-    """The sender of a request: a member id, and for static members also the instance id."""
-
-    member_id: str
-    instance_id: str | None = None
 
 
 def common_protocols(members: Collection[ClassicMember]) -> frozenset[str]:

@@ -17,8 +17,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
-from logmq.broker.groups.classic.member import Caller, ClassicMember, JoinRequest, JoinResult, SyncResult
+from logmq.broker.groups.classic.member import ClassicMember, JoinRequest, JoinResult, SyncResult
 from logmq.broker.groups.consumer.group import ConsumerGroup, TopicsImage
 from logmq.broker.groups.consumer.member import (
     JOINING_EPOCH,

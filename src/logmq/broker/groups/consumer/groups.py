@@ -12,16 +12,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from logmq.background import Tasks
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, check_join
-from logmq.broker.groups.classic.member import Caller, JoinRequest, JoinResult, SyncResult
+from logmq.broker.groups.classic.member import JoinRequest, JoinResult, SyncResult
 from logmq.broker.groups.consumer import classic_members, membership
 from logmq.broker.groups.consumer.group import NO_TOPICS, ConsumerGroup, TopicsImage
 from logmq.broker.groups.consumer.member import JOINING_EPOCH, ConsumerHeartbeat, HeartbeatResult
-from logmq.broker.groups.group_type import GroupType
+from logmq.broker.groups.group_type import Coordinator, GroupType
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import GroupOverview, MemberReport
 from logmq.broker.groups.settings import SESSION_TIMEOUT
@@ -31,9 +32,6 @@ from logmq.limits import GROUP_MEMBER_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.model import TopicPartition
 
-if TYPE_CHECKING:
-    from logmq.broker.groups.coordinator import GroupCoordinator
-
 _log = logger(__name__)
 
 
@@ -42,7 +40,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
 
     name = ConsumerGroup.type
 
-    def __init__(self, coordinator: GroupCoordinator) -> None:
+    def __init__(self, coordinator: Coordinator) -> None:
         super().__init__(coordinator)
         self._topics = coordinator.topics
         self._settings = coordinator.settings

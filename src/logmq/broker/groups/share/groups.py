@@ -8,8 +8,8 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
-from logmq.broker.groups.classic.member import Caller
 from logmq.broker.groups.group_type import GroupType
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import SHARE, GroupOverview, MemberReport

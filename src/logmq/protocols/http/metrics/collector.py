@@ -28,10 +28,11 @@ class BrokerCollector:
         self._address = address
         self._config = context.config
         self._broker = context.broker
+        self._security = context.security
 
     def collect(self) -> Iterator[Metric]:
         """All families."""
-        clients = (self._connections, self._tls, self._logins, self._requests, self._security)
+        clients = (self._connections, self._tls, self._logins, self._requests, self._quotas_and_audit)
         data = (self._storage, self._backup, self._cluster, self._recovery)
         return chain.from_iterable(part() for part in (self._about, *clients, *data))
 
@@ -67,7 +68,7 @@ class BrokerCollector:
         yield _counter("logmq_tls_handshake_failures_total", tls.failures)
 
     def _logins(self) -> Iterator[Metric]:
-        logins = self._broker.metrics.logins
+        logins = self._security.metrics
         yield _counters("logmq_logins_total", [((method,), count) for method, count in logins.logins.items()])
         yield _counters("logmq_login_failures_total", [((method,), count) for method, count in logins.failures.items()])
         yield _counter("logmq_logins_refused_total", logins.refused)
@@ -84,8 +85,9 @@ class BrokerCollector:
         timed = [(labels, requests.seconds) for labels, requests in kinds if requests.seconds.count]
         yield _histograms("logmq_request_seconds", timed)
 
-    def _security(self) -> Iterator[Metric]:
-        quotas, audit = self._broker.metrics.quotas, self._broker.metrics.audit
+    def _quotas_and_audit(self) -> Iterator[Metric]:
+        quotas = self._security.quotas.metrics
+        audit = self._security.audit.metrics
         by_quota = {"produce": quotas.produce, "fetch": quotas.fetch}
         yield _counters("logmq_quota_throttles_total", [((name,), each.count) for name, each in by_quota.items()])
         seconds = [((name,), each.seconds) for name, each in by_quota.items()]

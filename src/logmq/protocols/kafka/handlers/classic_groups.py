@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
 
-from logmq.broker.groups.classic.member import Caller, JoinProtocol, JoinRequest, JoinResult, SyncResult
+from logmq.broker.groups.caller import Caller
+from logmq.broker.groups.classic.member import JoinProtocol, JoinRequest, JoinResult, SyncResult
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.errors import GroupInUse, LogMQError
 from logmq.limits import GROUP_NAME_SIZE_MAX

@@ -13,7 +13,8 @@ from kio.schema.errors import ErrorCode
 from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.groups.classic.member import NO_GENERATION, Caller
+from logmq.broker.groups.caller import Caller
+from logmq.broker.groups.classic.member import NO_GENERATION
 from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.entries import NO_LEADER_EPOCH, StoredOffset, undecided
 from logmq.broker.groups.refusal import GroupRefusal

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
-from logmq.broker.groups.classic.member import Caller, JoinProtocol, JoinRequest, JoinResult, SyncResult
+from logmq.broker.groups.classic.member import JoinProtocol, JoinRequest, JoinResult, SyncResult
 from logmq.broker.groups.refusal import GroupRefusal
 
 SESSION_MS = 10_000

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 from tests.unit.broker.groups.classic.scene import REBALANCE_MS, SESSION_MS, Scene, request, subscription
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import PROMISE_WAIT_MS, GroupState
-from logmq.broker.groups.classic.member import Caller
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.limits import EXPECTED_MEMBERS_WAIT_MAX_MS, EXPECTED_MEMBERS_WAIT_MS, NEW_MEMBER_JOIN_TIMEOUT_MS
 

@@ -7,8 +7,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from tests.unit.broker.groups.classic.scene import Scene, request, subscription
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
-from logmq.broker.groups.classic.member import Caller, JoinResult, SyncResult
+from logmq.broker.groups.classic.member import JoinResult, SyncResult
 from logmq.broker.groups.refusal import GroupRefusal
 
 PROTOCOLS = st.sampled_from(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.unit.broker.groups.classic.scene import REBALANCE_MS, SESSION_MS, Scene, request, subscription
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
-from logmq.broker.groups.classic.member import Caller
 from logmq.broker.groups.refusal import GroupRefusal
 
 

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from tests.unit.broker.groups.classic.scene import REBALANCE_MS, SESSION_MS, Scene, request, subscription
 from tests.unit.broker.groups.consumer.scene import Consumer, Stage
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
-from logmq.broker.groups.classic.member import Caller, JoinProtocol, JoinResult
+from logmq.broker.groups.classic.member import JoinProtocol, JoinResult
 from logmq.broker.groups.consumer import classic_members, membership
 from logmq.broker.groups.consumer.group import ConsumerGroup, TopicsImage
 from logmq.broker.groups.consumer.member import Owned

@@ -144,13 +144,15 @@ class Conversions:
             return 0, 0
         done = total = 0
         for partition in topic.partitions():
-            start, end = self._records.bounds(partition).log_start_offset, ends[partition.index]
+            start = self._records.bounds(partition).log_start_offset
+            end = ends[partition.index]
             reached = start if topic.format is Format.PLAIN else end
             if copies:
                 reached = max(start, ends[len(copies) + partition.index])
             if reached < end and not self._store.leads(partition):
                 await self._records.read(partition, reached, 1)
-            done, total = done + min(reached, end) - start, total + end - start
+            done = done + min(reached, end) - start
+            total = total + end - start
         return done, total
 
     # -- in the background -------------------------------------------------------------------------------------------

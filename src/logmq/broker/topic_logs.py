@@ -124,7 +124,8 @@ class TopicLogs:
         The last append usually has the largest timestamp. But producers set timestamps, so a larger one may lie
         anywhere before it. Raises: as `find_timestamp`.
         """
-        largest_ms, step = self.records.statistics(partition).last_append_ms or 0, 1
+        largest_ms = self.records.statistics(partition).last_append_ms or 0
+        step = 1
         while await self._has_timestamp(partition, largest_ms + step):
             largest_ms += step
             step *= 2

@@ -54,7 +54,9 @@ def principal_of(transport: asyncio.BaseTransport) -> str | None:
     The format is Kafka's (RFC 4514, most specific part first): `CN=billing,O=Example`.
     """
     certificate = transport.get_extra_info("peercert")
-    return distinguished_name(certificate["subject"]) if certificate else None
+    if certificate:
+        return distinguished_name(certificate["subject"])
+    return None
 
 
 def distinguished_name(subject: Any) -> str:

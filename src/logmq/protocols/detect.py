@@ -139,7 +139,8 @@ class Detector(asyncio.Protocol):
     def _end(self) -> None:
         self._transport = None
         self._stop_timer()
-        on_end, self._on_end = self._on_end, None
+        on_end = self._on_end
+        self._on_end = None
         if on_end is not None:
             on_end(self)
 

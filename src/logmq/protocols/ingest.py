@@ -101,12 +101,15 @@ async def open_topic(origin: Origin, name: str, format: Format, needs_keys: Need
         topic = origin.broker.topics.get(name)
     except UnknownTopic:
         topic = await _find_or_create(origin, name, format)
-    return topic if needs_keys is None else await origin.broker.choose_format(topic, needs_keys)
+    if needs_keys is None:
+        return topic
+    return await origin.broker.choose_format(topic, needs_keys)
 
 
 def needs_opening(origin: Origin, name: str, needs_keys: NeedsKeys, *, auto_create: bool) -> bool:
     """Whether `open_topic` might create, find or convert this topic. Errors are left to the append."""
-    broker, access = origin.broker, origin.session.access
+    broker = origin.broker
+    access = origin.session.access
     try:
         topic = broker.topics.get(name)
     except UnknownTopic:
@@ -332,7 +335,8 @@ def _append_values(
 
 def encode_batches(origin: Origin, partition: TopicPartition, data: Octets, guard: int) -> batches.EncodedBatches:
     """Check the batches for a partition that this broker leads, and return their append. Raises: LogMQError."""
-    broker, access = origin.broker, origin.session.access
+    broker = origin.broker
+    access = origin.session.access
     if access.limited:
         access.require(_WRITE, _TOPIC, partition.topic)
     topic = broker.check_producible(partition, keyed=True)

@@ -46,7 +46,8 @@ def require_settings(
 
     The broker copies dead letters on behalf of whoever names their topic, also for queues that are created later.
     """
-    access, topic = session.access, (changes.get(DEAD_LETTER_TOPIC) or "").strip()
+    access = session.access
+    topic = (changes.get(DEAD_LETTER_TOPIC) or "").strip()
     access.require(Operation.ALTER_CONFIGS, ResourceType.GROUP, group)
     if topic.lower() in {"", "none", AUTOMATIC}:
         return ()

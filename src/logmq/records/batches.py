@@ -123,7 +123,8 @@ def header_at(data: Octets, position: int) -> BatchHeader:
 
 def headers(data: Octets) -> Iterator[tuple[int, BatchHeader]]:
     """Position and header of each whole batch; one that is cut off at the end is left out."""
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     while position + HEADER_SIZE <= end:
         header = header_at(data, position)
         if header.length < HEADER_SIZE - LENGTH_SIZE or position + header.size > end:
@@ -156,7 +157,8 @@ def check(data: Octets) -> list[tuple[int, BatchHeader]]:
     Raises: CorruptBatch, InvalidBatch, UnsupportedMagic.
     """
     found: list[tuple[int, BatchHeader]] = []
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     if end > _MAGIC_POSITION and data[_MAGIC_POSITION] < MAGIC:
         raise UnsupportedMagic(
             f"message format {data[_MAGIC_POSITION]} is not supported; clients since Kafka 0.11 send format 2"
@@ -176,7 +178,9 @@ def check(data: Octets) -> list[tuple[int, BatchHeader]]:
 
 
 def _check_header(header: BatchHeader, available: int) -> None:
-    size, record_count, attributes = LENGTH_SIZE + header.length, header.record_count, header.attributes
+    size = LENGTH_SIZE + header.length
+    record_count = header.record_count
+    attributes = header.attributes
     if size < HEADER_SIZE or size > available:
         raise CorruptBatch(f"a batch declares a length of {header.length} bytes, but {available - LENGTH_SIZE} arrived")
     if header.magic != MAGIC:
@@ -207,7 +211,8 @@ def place(data: Octets, starts: Sequence[int], first_offset: int, leader_epoch: 
         head = _HEAD.pack(first_offset, _LENGTH.unpack_from(data, 8)[0], leader_epoch)
         return head + (data[16:] if len(data) < _COPIED_SIZE_MAX else memoryview(data)[16:])
     view = memoryview(data)
-    offset, epoch = first_offset, _EPOCH.pack(leader_epoch)
+    offset = first_offset
+    epoch = _EPOCH.pack(leader_epoch)
     pieces: list[bytes | memoryview] = []
     for start, stop in zip(starts, [*starts[1:], len(data)], strict=True):
         pieces += (_PLACE.pack(offset), view[start + 8 : start + LENGTH_SIZE], epoch, view[start + 16 : stop])

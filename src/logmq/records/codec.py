@@ -127,7 +127,8 @@ class BatchCodec:
             first_offset = header.base_offset if first_offset is None else first_offset
             if header.next_offset - first_offset > offset_count:
                 return start, header.base_offset - first_offset
-            position, offset = start + header.size, header.next_offset - first_offset
+            position = start + header.size
+            offset = header.next_offset - first_offset
         return position, offset
 
 

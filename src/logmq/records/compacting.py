@@ -36,7 +36,9 @@ def keys_in(data: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
     """
     header = header_at(data, 0)
     body = decompress(header.compression, data[HEADER_SIZE : header.size], DECOMPRESSED_SIZE_MAX)
-    body_size, base_offset, last_delta = len(body), header.base_offset, -1
+    body_size = len(body)
+    base_offset = header.base_offset
+    last_delta = -1
     position = 0
     try:
         for _ in range(header.record_count):
@@ -53,7 +55,8 @@ def keys_in(data: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
             last_delta = delta
             size = body[position]
             if size < 0x80:
-                size, position = (-1 if size & 1 else size >> 1), position + 1
+                size = -1 if size & 1 else size >> 1
+                position = position + 1
             else:
                 size, position = varint_at(body, position)
             if size < 0:

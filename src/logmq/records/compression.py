@@ -70,7 +70,9 @@ def _gunzip(data: bytes, size_max: int) -> bytes:
 def _unsnap(data: bytes, size_max: int) -> bytes:
     if not data.startswith(_XERIAL_MAGIC):
         return _unsnap_block(data, size_max)
-    position, blocks, size = _XERIAL_HEADER_SIZE, [], 0
+    position = _XERIAL_HEADER_SIZE
+    blocks = []
+    size = 0
     while position < len(data):
         length = _U32.unpack_from(data, position)[0]
         position += _U32.size

@@ -107,7 +107,8 @@ def _equal_run(data: bytes, position: int, step: int, count_max: int) -> int:
     The frame at `position` ends one step further on, so a header begins there; if it equals the first one, so does the
     frame after it. Equal strides of header bytes therefore prove a run of equal frames.
     """
-    run, probe = 1, 8
+    run = 1
+    probe = 8
     while run < count_max:
         count = min(probe, count_max - run)
         first = position + run * step
@@ -123,7 +124,9 @@ def _equal_run(data: bytes, position: int, step: int, count_max: int) -> int:
 def cut(data: bytes, starts: Sequence[int], end: int) -> list[bytes]:
     """The payloads of the frames that start at `starts`, the last of which ends at `end`."""
     ends = [*starts[1:], end]
-    return [data[start + HEADER_SIZE : stop] for start, stop in zip(starts, ends, strict=True)] if starts else []
+    if starts:
+        return [data[start + HEADER_SIZE : stop] for start, stop in zip(starts, ends, strict=True)]
+    return []
 
 
 def seek(data: bytes, position: int) -> int:

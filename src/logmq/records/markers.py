@@ -23,7 +23,8 @@ NO_SEQUENCE = -1
 
 def encode_marker(producer_id: int, epoch: int, now_ms: int, *, commit: bool, coordinator_epoch: int = 0) -> bytes:
     """The marker that commits or aborts the transaction of a producer."""
-    key, value = _KEY.pack(0, _COMMIT if commit else _ABORT), _VALUE.pack(0, coordinator_epoch)
+    key = _KEY.pack(0, _COMMIT if commit else _ABORT)
+    value = _VALUE.pack(0, coordinator_epoch)
     return batch_of(
         body=encode_fields([key], [value], [()], [0], [0]),
         base_offset=0,

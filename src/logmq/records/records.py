@@ -67,7 +67,8 @@ def record_at(data: bytes, offset: int, size_max: int) -> BatchRecord | None:
     """
     header = header_at(data, 0)
     body = decompress(header.compression, data[HEADER_SIZE : header.size], size_max)
-    delta_sought, position = offset - header.base_offset, 0
+    delta_sought = offset - header.base_offset
+    position = 0
     # A record is no further from the start than its offset says, and at most so much nearer as records were removed.
     nearest = delta_sought - (header.last_offset_delta + 1 - header.record_count)
     try:
@@ -193,7 +194,8 @@ def record_positions(body: bytes, count: int) -> list[int]:
 
     Raises: MalformedRecord.
     """
-    positions, position = [0], 0
+    positions = [0]
+    position = 0
     try:
         for _ in range(count):
             size = body[position]

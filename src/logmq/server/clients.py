@@ -31,7 +31,9 @@ class Clients:
         self._first: asyncio.Task[None] | None = None
 
     def __len__(self) -> int:
-        return 0 if self._reception is None else len(self._reception.connections)
+        if self._reception is None:
+            return 0
+        return len(self._reception.connections)
 
     async def prepare(self) -> None:
         """Load the code that serves clients now, instead of for the first one. Raises: Unavailable, StartupError."""

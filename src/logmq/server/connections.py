@@ -150,7 +150,9 @@ class Connections:
 
     def _new_kafka(self, address: str) -> asyncio.Protocol:
         self._metrics.accept("kafka")
-        return self._serve_kafka(address) if self._has_kafka else self._wait_for(WireProtocol.KAFKA, address)
+        if self._has_kafka:
+            return self._serve_kafka(address)
+        return self._wait_for(WireProtocol.KAFKA, address)
 
     def _serve_kafka(self, address: str) -> asyncio.Protocol:
         from logmq.protocols.kafka.connection import KafkaConnection  # noqa: PLC0415 - kio is loaded when first needed
@@ -177,7 +179,8 @@ class Connections:
 
         host, port = self._config.advertise or own_address(transport.get_extra_info("sockname"))
         session = session_of(transport, self._security, "kafka")
-        broker, connected = self._broker, transport.get_extra_info("socket")
+        broker = self._broker
+        connected = transport.get_extra_info("socket")
         return KafkaContext(
             broker,
             self._config,
@@ -193,7 +196,9 @@ class Connections:
 
     def _new_http(self, address: str) -> asyncio.Protocol:
         self._metrics.accept("http")
-        return self._serve_http(address) if self._http is not None else self._wait_for(WireProtocol.HTTP, address)
+        if self._http is not None:
+            return self._serve_http(address)
+        return self._wait_for(WireProtocol.HTTP, address)
 
     def _serve_http(self, address: str) -> asyncio.Protocol:
         assert self._http is not None
@@ -328,7 +333,8 @@ class Waiting(asyncio.Protocol):
 
     def hand_over(self, make_protocol: Callable[[str], asyncio.Protocol]) -> None:
         """Pass the connection to the loaded protocol, created for the client's address, unless the client has gone."""
-        transport, self._transport = self._transport, None
+        transport = self._transport
+        self._transport = None
         self._on_end(self)
         if transport is None or transport.is_closing():
             return

@@ -64,7 +64,9 @@ class JsonFormatter(logging.Formatter):
 
 def _quoted(value: object) -> str:
     text = str(value)
-    return json.dumps(text) if not text or any(c in text for c in ' "=\n') else text
+    if not text or any(c in text for c in ' "=\n'):
+        return json.dumps(text)
+    return text
 
 
 def configure(level: str, format: str) -> None:

@@ -24,7 +24,9 @@ def make_peering(membership: Membership, tls: TlsContext | None, stack: AsyncExi
         return PeerIdentity(membership.node.node_id, await membership.secret())
 
     def context() -> ssl.SSLContext | None:
-        return tls.client_context() if tls is not None and tls.required else None
+        if tls is not None and tls.required:
+            return tls.client_context()
+        return None
 
     def shown() -> bytes:
         return certificate_hash(None if tls is None else tls.certificate)

@@ -98,7 +98,9 @@ class Server:
     def _drain_timeout_s(self) -> float:
         """A broker that was declared dead no longer learns of new leaders, so requests need not wait for any."""
         timeout_s = self._config.drain_timeout_ms / 1000
-        return min(timeout_s, _EVICTED_DRAIN_TIMEOUT_S) if self._exit_code == EXIT_TAKEN_OVER else timeout_s
+        if self._exit_code == EXIT_TAKEN_OVER:
+            return min(timeout_s, _EVICTED_DRAIN_TIMEOUT_S)
+        return timeout_s
 
     def successor(self) -> Server | None:
         """After `run`: a broker that rejoins the cluster at the same port, if this one was declared dead."""
@@ -124,7 +126,8 @@ class Server:
 
     async def _start(self, stack: AsyncExitStack) -> _Running | None:
         """Start everything except accepting; `stack` releases it in reverse order. None: asked to stop meanwhile."""
-        config, clock = self._config, self._host.clock
+        config = self._config
+        clock = self._host.clock
         directory = lock_directory(config, stack, self._host.descriptors_max())
         sockets = bind_all(config, stack)
         address = config.advertise or address_of(sockets[0])

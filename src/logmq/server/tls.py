@@ -246,7 +246,8 @@ def _expiry_s(certificate: bytes) -> float:
 
 def _element(data: bytes) -> tuple[int, bytes, bytes]:
     """The first element of a DER encoding: its tag, its content, and the rest of the data."""
-    size, start = data[1], 2
+    size = data[1]
+    start = 2
     if size & 0x80:
         start += size & 0x7F
         size = int.from_bytes(data[2:start])

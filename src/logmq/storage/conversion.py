@@ -59,7 +59,9 @@ def copy_partition(original: TopicPartition, log_id: int) -> TopicPartition:
 def original_of(copy: TopicPartition) -> tuple[TopicPartition, int] | None:
     """The reverse of `copy_partition`; None if this is not a copy, or if its name may have been shortened."""
     topic, sign, log_id = copy.topic.partition(_COPY_SIGN)
-    return (TopicPartition(topic, copy.index), int(log_id, 16)) if sign and len(topic) < _NAME_SIZE else None
+    if sign and len(topic) < _NAME_SIZE:
+        return (TopicPartition(topic, copy.index), int(log_id, 16))
+    return None
 
 
 def copy_specs(topic: TopicMetadata) -> list[CopySpec]:
@@ -92,18 +94,23 @@ def stretches(chunk: Chunk, starts: Sequence[int]) -> list[tuple[int, int]]:
                 found.pop()
             found.append((stop, mark.timestamp_ms or NO_TIME))
             done = stop
-    return found if done == len(starts) else [*found, (len(starts), NO_TIME)]
+    if done == len(starts):
+        return found
+    return [*found, (len(starts), NO_TIME)]
 
 
 def _as_batches(partition: TopicPartition, chunk: Chunk, offset: int, default_ms: int) -> Append:
     """A chunk's frames as batches that cover the offsets from `offset` to the end of the chunk."""
     starts, end = frames.walk(chunk.data)
     shift = chunk.first_offset - offset
-    data, positions, offsets = bytearray(), [], []
+    data = bytearray()
+    positions = []
+    offsets = []
     first = base = latest_ms = 0
     for stop, known_ms in stretches(chunk, starts):
         latest_ms = max(latest_ms, default_ms if known_ms == NO_TIME else known_ms)
-        own, own_end = starts[first:stop], starts[stop] if stop < len(starts) else end
+        own = starts[first:stop]
+        own_end = starts[stop] if stop < len(starts) else end
         positions.append(len(data))
         offsets.append(base)
         data += batch_of(
@@ -115,7 +122,8 @@ def _as_batches(partition: TopicPartition, chunk: Chunk, offset: int, default_ms
             max_timestamp_ms=latest_ms,
             attributes=LOG_APPEND_TIME,
         )
-        first, base = stop, own_end + shift
+        first = stop
+        base = own_end + shift
     return Append(partition, bytes(data), positions, offsets, base, latest_ms)
 
 
@@ -144,7 +152,8 @@ async def check_copies(store: LogStore, copies: Sequence[CopySpec]) -> None:
     Raises: Damaged: they cannot; NotLeader, Unavailable.
     """
     for copy in copies:
-        end, original_end = store.bounds(copy.partition).high_watermark, store.bounds(copy.original).high_watermark
+        end = store.bounds(copy.partition).high_watermark
+        original_end = store.bounds(copy.original).high_watermark
         if end > original_end:
             raise Damaged(str(copy.original), original_end, end)
     for copy in copies:
@@ -244,7 +253,10 @@ class Gate:
         try:
             yield
         finally:
-            held, self._held, self._size, self.topic = self._held, [], 0, None
+            held = self._held
+            self._held = []
+            self._size = 0
+            self.topic = None
             self._opened.set()
             passed = [(call, self._append(call.appends, atomic=call.atomic)) for call in held]
             for call, appending in passed:

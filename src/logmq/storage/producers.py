@@ -69,7 +69,9 @@ class ProducerState(Struct):
     @property
     def last_sequence(self) -> int:
         """The sequence of its last record; -1 if none is known."""
-        return max(_NONE, self.batches[-1].last_sequence) if self.batches else _NONE
+        if self.batches:
+            return max(_NONE, self.batches[-1].last_sequence)
+        return _NONE
 
 
 class Before(Struct, frozen=True):
@@ -156,13 +158,16 @@ class Producers:
             return None if producer is None else _place_of_marker(producer, batch)
         if (batch.decision or self.transactions) and (refusal := self._check_transaction(batch, producer)):
             return refusal
-        return self._check_first(batch) if producer is None else self._check_sequence(batch, producer)
+        if producer is None:
+            return self._check_first(batch)
+        return self._check_sequence(batch, producer)
 
     def _check_transaction(
         self, batch: ProducerBatch, producer: ProducerState | None
     ) -> InvalidTransactionState | None:
         """Check that a batch would become part of the transaction that it was sent for, and of no other."""
-        producer_id, is_open = batch.producer_id, batch.producer_id in self._undecided()
+        producer_id = batch.producer_id
+        is_open = batch.producer_id in self._undecided()
         if batch.role != _PART:
             reason = "is still open, so its records must be transactional" if is_open else None
         elif is_open and batch.decision and producer is not None and batch.epoch > producer.epoch:
@@ -171,18 +176,24 @@ class Producers:
             reason = None if is_open else _ENDED
         else:
             reason = _ENDED if producer is not None and 0 < batch.decision <= producer.decision else None
-        return InvalidTransactionState(f"the transaction of producer {producer_id} {reason}") if reason else None
+        if reason:
+            return InvalidTransactionState(f"the transaction of producer {producer_id} {reason}")
+        return None
 
     def _check_sequence(self, batch: ProducerBatch, producer: ProducerState) -> Appended | LogMQError | None:
         if batch.epoch > producer.epoch:
-            return None if batch.base_sequence == 0 else self._check_gap(batch, producer, 0)
+            if batch.base_sequence == 0:
+                return None
+            return self._check_gap(batch, producer, 0)
         for known in producer.batches:
             if known.base_sequence == batch.base_sequence and known.last_sequence == _last_sequence(batch):
                 return known.appended
         if not producer.batches or producer.batches[-1].last_sequence == _ANY:
             return self._check_first(batch)
         expected = (producer.batches[-1].last_sequence + 1) & _SEQUENCE_MASK
-        return None if batch.base_sequence == expected else self._check_gap(batch, producer, expected)
+        if batch.base_sequence == expected:
+            return None
+        return self._check_gap(batch, producer, expected)
 
     def _check_gap(self, batch: ProducerBatch, producer: ProducerState, expected: int) -> LogMQError | None:
         """Refuse a batch with an unexpected sequence, unless the log may have lost the batches before it."""
@@ -193,7 +204,8 @@ class Producers:
 
     def _check_first(self, batch: ProducerBatch) -> Throttled | None:
         """As `_check_sequence`, for a producer of which no sequence is known."""
-        refused, batch = self._unknown.get(batch.producer_id), batch._replace(decision=0)
+        refused = self._unknown.get(batch.producer_id)
+        batch = batch._replace(decision=0)
         if batch.base_sequence <= 0 or (batch in refused if refused else len(self._unknown) >= _UNKNOWN_PRODUCERS_MAX):
             return None
         self._unknown.setdefault(batch.producer_id, deque(maxlen=2 * BATCHES_REMEMBERED)).append(batch)
@@ -231,7 +243,9 @@ class Producers:
 
     def restore(self, before: Before) -> None:
         """Put back what `before` returned, as the batches added since were not stored after all."""
-        producer_id, producer, self.transactions = before.producer_id, before.producer, before.transactions
+        producer_id = before.producer_id
+        producer = before.producer
+        self.transactions = before.transactions
         if producer is None:
             self._by_id.pop(producer_id, None)
         else:

@@ -105,7 +105,9 @@ class LogTransactions(Struct, frozen=True, array_like=True):
 
     def after(self, batch: ProducerBatch, appended: Appended) -> LogTransactions:
         """The transactions after this batch, which has a part in one. What is known already changes nothing."""
-        first, following, producer_id = appended.first_offset, appended.next_offset, batch.producer_id
+        first = appended.first_offset
+        following = appended.next_offset
+        producer_id = batch.producer_id
         if first < self.next_offset:
             return self
         visible_end = first if first > self.next_offset else self.visible_end  # records of no transaction are between
@@ -162,7 +164,8 @@ class LogTransactions(Struct, frozen=True, array_like=True):
     def aborted_in(self, offset: int, end: int) -> list[Aborted]:
         """See `Records.aborted`."""
         found: list[Aborted] = []
-        number, count = self._first_marked(offset), self.aborted_count
+        number = self._first_marked(offset)
+        count = self.aborted_count
         while number < count:
             one = self.aborted[number]
             if one.first_offset < end:

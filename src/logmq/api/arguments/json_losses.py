@@ -130,7 +130,7 @@ def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pa
 # -- values without parts ----------------------------------------------------------------------------------------------
 
 
-def _is_scalar_kept(sent: Any, decoded: Any) -> bool:  # noqa: PLR0911 - one for each kind of value
+def _is_scalar_kept(sent: Any, decoded: Any) -> bool:
     """Whether `decoded` says all that `sent` does, although the two are not equal."""
     plain = native(sent)
     if hasattr(sent, "get_secret_value"):  # pydantic masks these, unless the model says otherwise

@@ -100,7 +100,8 @@ class _Lookup:
             begin = max(start, end - step)
             if (found := await self._scan_forwards(partition, begin, end)) is not None:
                 return found
-            end, step = begin, step * _GROWTH
+            end = begin
+            step = step * _GROWTH
         return None
 
     async def _scan_forwards(self, partition: TopicPartition, offset: int, end: int) -> int | None:

@@ -26,7 +26,9 @@ _Result = TypeVar("_Result")
 async def read(logs: TopicLogs, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
     """See `Records.read`; does not wait if the data is in the page cache."""
     chunk = logs.records.read_nowait(partition, offset, size_max)
-    return await logs.records.read(partition, offset, size_max) if chunk is None else chunk
+    if chunk is None:
+        return await logs.records.read(partition, offset, size_max)
+    return chunk
 
 
 async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[_Result]]) -> _Result:
@@ -86,7 +88,8 @@ async def offset_of_last(logs: TopicLogs, partition: TopicPartition, count: int)
     counted by offsets, which markers and aborted records have, too.
     """
     bounds = logs.records.bounds(partition)
-    start, end = bounds.log_start_offset, bounds.visible_end
+    start = bounds.log_start_offset
+    end = bounds.visible_end
     topic = logs.topics.get(partition.topic)
     if count == 0:
         return end

@@ -97,7 +97,8 @@ def search(topic: TopicMetadata, chunk: Chunk, offset: int, until: int, text: Te
     """
     scan = _frames if chunk.is_plain(topic) else _batches
     found: list[BatchRecord] = []
-    count, next_offset = 0, offset
+    count = 0
+    next_offset = offset
     try:
         for records, passed_count, next_offset in scan(chunk, offset, text):  # noqa: B007 - it is read below
             count += passed_count

@@ -70,7 +70,9 @@ class PlainMessages:
 
     def _end(self, index: int) -> int:
         """The position after a frame."""
-        return self.offsets[index + 1] - self.first_offset if index + 1 < len(self.offsets) else self._found_end
+        if index + 1 < len(self.offsets):
+            return self.offsets[index + 1] - self.first_offset
+        return self._found_end
 
     def _walk(self, count: int) -> bool:
         """Find up to `count` more frames; False if there are no more."""
@@ -139,7 +141,8 @@ class BatchMessages:
         return True
 
     def _records(self, header: batches.BatchHeader) -> tuple[Sequence[int], list[bytes]]:
-        unpacked, self._unpacked = self._unpacked, None
+        unpacked = self._unpacked
+        self._unpacked = None
         if isinstance(unpacked, LogMQError):
             raise unpacked
         if unpacked is None and header.record_count > BATCH_COUNT_MAX:
@@ -188,4 +191,6 @@ BATCH_COUNT_MAX = 5_000
 
 def messages_of(topic: TopicMetadata, chunk: Chunk) -> ChunkMessages:
     """The messages of a chunk."""
-    return PlainMessages(chunk) if chunk.is_plain(topic) else BatchMessages(chunk)
+    if chunk.is_plain(topic):
+        return PlainMessages(chunk)
+    return BatchMessages(chunk)

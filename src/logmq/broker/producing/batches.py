@@ -68,8 +68,12 @@ def append_of(
         append = _as_frames(topic, partition, bytes(data), found)
         return EncodedBatches(append, NO_APPEND_TIME, len(append.starts))
     data, found = with_due_times(data, found, now_ms, has_queues=has_queues)
-    starts, offsets, offset = [], [], 0
-    latest_ms, append_time_ms, dated = -1, NO_APPEND_TIME, True
+    starts = []
+    offsets = []
+    offset = 0
+    latest_ms = -1
+    append_time_ms = NO_APPEND_TIME
+    dated = True
     for position, header in found:
         starts.append(position)
         offsets.append(offset)
@@ -119,7 +123,9 @@ def _producer(data: Octets, found: _Found) -> ProducerBatch | None:
     first = found[0][1]
     if len(found) > 1 and any(header.producer_id >= 0 for _, header in found):
         raise InvalidBatch("an idempotent producer may send only one batch per partition in a request")
-    return None if first.producer_id < 0 else ProducerBatch.of(first, data, found[0][0])
+    if first.producer_id < 0:
+        return None
+    return ProducerBatch.of(first, data, found[0][0])
 
 
 def _as_frames(topic: TopicMetadata, partition: TopicPartition, data: bytes, found: _Found) -> Append:
@@ -187,7 +193,9 @@ def records_at_fault(topic: TopicMetadata, data: Octets, error: LogMQError, now_
         good = [_passes(rule, topic, record, now_ms) for record in islice(_records(data), limit)]
     except (CannotDecompress, MalformedRecord):
         return ()
-    return [position for position, passes in enumerate(good) if not passes] if any(good) else ()
+    if any(good):
+        return [position for position, passes in enumerate(good) if not passes]
+    return ()
 
 
 def _passes(rule: _Rule, topic: TopicMetadata, record: BatchRecord, now_ms: int) -> bool:

@@ -72,7 +72,8 @@ def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> 
     """The records, with due times in place of delays. Raises: RecordRefused."""
     checked = list(contents)
     is_plain = topic.format is Format.PLAIN
-    needs_key, keeps_times = topic.settings.is_compacted, not topic.settings.stamps_records
+    needs_key = topic.settings.is_compacted
+    keeps_times = not topic.settings.stamps_records
     for number, content in enumerate(contents):
         try:
             check_size(topic, content.size)
@@ -93,7 +94,8 @@ def _encode(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> t
     """One batch and its latest timestamp."""
     stamps = topic.settings.stamps_records
     times = [now_ms if stamps or content.timestamp_ms is None else content.timestamp_ms for content in contents]
-    base_ms, latest_ms = times[0], max(times)
+    base_ms = times[0]
+    latest_ms = max(times)
     data = batch_of(
         body=encode_fields(
             [content.key for content in contents],

@@ -60,7 +60,9 @@ class _Sample:
     def key_hash(self) -> KeyHash | None:
         if not self.votes:
             return None
-        return "crc32" if 2 * self.votes["crc32"] > self.votes.total() else "murmur2"
+        if 2 * self.votes["crc32"] > self.votes.total():
+            return "crc32"
+        return "murmur2"
 
     def is_valid_for(self, topic: TopicMetadata, now_s: float) -> bool:
         is_worth_keeping = self.record_count >= _RECORD_COUNT or self.size >= _READ_SIZE or self.is_incomplete
@@ -96,7 +98,8 @@ class KeyPlacement:
         index = self._key_indexes.of(topic)
         if index is None:
             return {}
-        partitions, count = topic.partitions(), topic.partition_count
+        partitions = topic.partitions()
+        count = topic.partition_count
         possible = {
             key: {partition_of(key, count), crc32_partition_of(key, count)} async for key in in_turns(keys, 200)
         }
@@ -116,7 +119,8 @@ class KeyPlacement:
         return existing
 
     async def _sample(self, topic: TopicMetadata) -> _Sample:
-        now_s, before = self._clock.monotonic(), self._samples.get(topic.id)
+        now_s = self._clock.monotonic()
+        before = self._samples.get(topic.id)
         if before is not None and before.is_valid_for(topic, now_s):
             return before
         sample = _Sample(topic.partition_count, now_s)

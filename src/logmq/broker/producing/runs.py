@@ -15,5 +15,6 @@ def runs(items: Sequence[Item], sizes: Iterable[int], size_max: int) -> Iterator
         run_size += size
         if run_size > size_max and number > first:
             yield items[first:number]
-            first, run_size = number, size
+            first = number
+            run_size = size
     yield items[first:]

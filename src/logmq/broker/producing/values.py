@@ -46,4 +46,6 @@ def encode_batch(payloads: Sequence[bytes], now_ms: int, attributes: int = 0) ->
 
 def offsets_of(topic: TopicMetadata, append: Append) -> Sequence[int]:
     """The offsets of an append's records, relative to the first one."""
-    return append.offsets if topic.format is Format.PLAIN else range(append.offset_count)
+    if topic.format is Format.PLAIN:
+        return append.offsets
+    return range(append.offset_count)

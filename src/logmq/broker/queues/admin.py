@@ -54,7 +54,8 @@ async def bring_up_to_date(served: ServedQueue) -> None:
 
 def report(served: ServedQueue) -> QueueReport:
     """The queue as it is known now. Raises: UnknownTopic."""
-    queue, topic = served.queue, None if served.queue.awaits_topic else served.queue.topic()
+    queue = served.queue
+    topic = None if served.queue.awaits_topic else served.queue.topic()
     indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
     partitions = [queue.state.partitions[index] for index in indexes]
     unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
@@ -118,7 +119,8 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
     listed: list[JobReport] = []
     for index in range(first, served.queue.topic().partition_count):
         listed += islice(_in_state(served, index, state, start if index == first else 0), count_max - len(listed))
-    reports, size = [], 0
+    reports = []
+    size = 0
     async for job in in_turns(listed, _LISTED_PER_STEP):
         reports.append(await _with_message(served, job))
         size += 0 if reports[-1].record is None else size_of(reports[-1].record)
@@ -130,11 +132,14 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
 async def find_job(served: ServedQueue, id: JobId) -> JobReport:
     """One job in any state, or a finished one. Raises: UnknownJob, UnknownTopic, Unavailable."""
     await bring_up_to_date(served)
-    queue, topic, (index, offset) = served.queue, served.queue.topic(), id
+    queue = served.queue
+    topic = served.queue.topic()
+    index, offset = id
     unknown = UnknownJob(f"there is no job {id} of topic {topic.name}")
     if index >= topic.partition_count:
         raise unknown
-    bounds, jobs = queue.context.logs.records.bounds(TopicPartition(topic.name, index)), queue.state.partitions[index]
+    bounds = queue.context.logs.records.bounds(TopicPartition(topic.name, index))
+    jobs = queue.state.partitions[index]
     if (state := jobs.state_of(offset)) is not None:
         return await _with_message(served, next(_in_state(served, index, state, offset)))
     if offset >= bounds.high_watermark:
@@ -146,7 +151,9 @@ async def find_job(served: ServedQueue, id: JobId) -> JobReport:
         raise unknown  # no message starts at this offset
     if job.record is not None and topic.format is Format.BATCH and await _is_hidden(queue, id, bounds):
         raise unknown
-    return job if is_finished else _as_unread(job, queue.context.clock.now_ms())
+    if is_finished:
+        return job
+    return _as_unread(job, queue.context.clock.now_ms())
 
 
 async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
@@ -169,15 +176,19 @@ def _as_unread(job: JobReport, now_ms: int) -> JobReport:
 
 def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[JobReport]:
     """The jobs from an offset on, without their messages."""
-    queue, jobs = served.queue, served.queue.state.partitions[index]
+    queue = served.queue
+    jobs = served.queue.state.partitions[index]
     if state is JobState.DEAD:
         yield from merge(_failed(jobs, index, start), _buried(jobs, index, start), key=lambda job: job.id)
     elif state is JobState.RUNNING:
-        now_ms, now_s = queue.context.clock.now_ms(), queue.context.clock.monotonic()
+        now_ms = queue.context.clock.now_ms()
+        now_s = queue.context.clock.monotonic()
         for offset in sorted([offset for offset in jobs.running if offset >= start]):
-            id, lock = JobId(index, offset), jobs.running[offset]
+            id = JobId(index, offset)
+            lock = jobs.running[offset]
             worker = lock.workers.get(offset, lock.worker)
-            expires_ms, error = now_ms + round((lock.expires_s - now_s) * 1000), queue.state.errors.get(id, "")
+            expires_ms = now_ms + round((lock.expires_s - now_s) * 1000)
+            error = queue.state.errors.get(id, "")
             yield JobReport(id, state, lock.attempts[offset], lock.started_ms, None, error, worker, expires_ms)
     else:
         for offset, time_ms, attempts in merge(*[one.entries(start) for one in _lists(served, index, {state})]):
@@ -187,7 +198,8 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
 
 def _lists(served: ServedQueue, index: int, states: Collection[JobState]) -> list[Jobs]:
     """The lists of a partition that have the jobs in these states, including those behind an open transaction."""
-    jobs, held = served.queue.state.partitions[index], _held(served, index)
+    jobs = served.queue.state.partitions[index]
+    held = _held(served, index)
     lists: list[Jobs] = []
     lists += [*jobs.due, held.ready] if JobState.READY in states else []
     lists += [jobs.delayed, held.delayed] if JobState.DELAYED in states else []
@@ -237,8 +249,10 @@ async def retry(served: ServedQueue, ids: list[JobId] | None, states: Collection
 
 def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
     queue = served.queue
-    jobs, now_ms = queue.state.partitions[index], queue.context.clock.now_ms()
-    dead_count, ready = jobs.dead_count, Columns()
+    jobs = queue.state.partitions[index]
+    now_ms = queue.context.clock.now_ms()
+    dead_count = jobs.dead_count
+    ready = Columns()
     _revive(queue, index, offsets, now_ms)
     for offset in offsets:
         if (entry := jobs.delayed.get(offset)) is not None or offset in jobs.failed:
@@ -273,11 +287,14 @@ def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 async def _purge(served: ServedQueue) -> int:
     """Drop all ready and delayed jobs without naming each, and without reading the backlog."""
-    queue, intake, count = served.queue, served.intake, 0
+    queue = served.queue
+    intake = served.intake
+    count = 0
     async with intake.lock:
         topic = queue.topic()
         for index, partition in enumerate(topic.partitions()):
-            jobs, bounds = queue.state.partitions[index], queue.context.logs.records.bounds(partition)
+            jobs = queue.state.partitions[index]
+            bounds = queue.context.logs.records.bounds(partition)
             count += jobs.waiting_count + intake.backlog.count(topic, index)
             queue.log.change(Purged(queue.state.number, index, NEVER))
             queue.log.change(Scanned(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
@@ -305,7 +322,9 @@ async def _change(
     change: Callable[[ServedQueue, int, list[int]], None],
 ) -> int:
     """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
-    intake, count, lasts = served.intake, 0, _last_offsets(served, ids, states, action)
+    intake = served.intake
+    count = 0
+    lasts = _last_offsets(served, ids, states, action)
     while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
         for index, offset in lasts.items():
             await intake.read_through(index, offset)
@@ -329,7 +348,8 @@ def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> I
     """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
     state = served.queue.state
     for index in range(served.queue.topic().partition_count):
-        jobs, start = state.partitions[index], 0
+        jobs = state.partitions[index]
+        start = 0
         end = jobs.cursor if action == _RETRIED else NEVER
         while some := sorted(
             [offset for one in _lists(served, index, states) for offset in one.offsets_in(start, end, JOBS_PER_STEP)]
@@ -344,9 +364,11 @@ def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> I
 
 def _named(served: ServedQueue, ids: list[JobId], states: Collection[JobState], action: str) -> dict[int, list[int]]:
     """The offsets of these jobs by partition. Raises: UnknownJob, JobFinished, WrongJobState."""
-    queue, named = served.queue, dict[int, list[int]]()
+    queue = served.queue
+    named = dict[int, list[int]]()
     for id in sorted(set(ids)):
-        job, jobs = f"job {id} of topic {queue.state.topic}", queue.state.partitions.get(id.partition)
+        job = f"job {id} of topic {queue.state.topic}"
+        jobs = queue.state.partitions.get(id.partition)
         if jobs is None:
             raise UnknownJob(f"there is no {job}")
         if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):

@@ -38,11 +38,14 @@ class Backlog:
 
     def end_of(self, bounds: Bounds) -> int:
         """The offset up to which the queue may read a partition."""
-        return bounds.high_watermark if self._queue.settings.reads_uncommitted else bounds.last_stable_offset
+        if self._queue.settings.reads_uncommitted:
+            return bounds.high_watermark
+        return bounds.last_stable_offset
 
     def count(self, topic: TopicMetadata, index: int) -> int:
         """How many messages of a partition are unread. It is an estimate, except right after `measure`."""
-        jobs, bounds = self._queue.state.partitions[index], self.bounds(index)
+        jobs = self._queue.state.partitions[index]
+        bounds = self.bounds(index)
         length = 0 if bounds is None else self._length(index, bounds)
         if not length and not jobs.gaps:
             return 0
@@ -79,7 +82,8 @@ class Backlog:
                     self._densities[index] = await self._measured(topic, index, counter)
 
     async def _measured(self, topic: TopicMetadata, index: int, counter: RecordCounter) -> float:
-        partition, uncommitted = TopicPartition(topic.name, index), self._queue.settings.reads_uncommitted
+        partition = TopicPartition(topic.name, index)
+        uncommitted = self._queue.settings.reads_uncommitted
         cursor = self._queue.state.partitions[index].cursor
         if topic.format is Format.BATCH and not uncommitted:
             for snapshot in (await take_snapshots(self._logs, [partition])).values():

@@ -77,7 +77,8 @@ class Damage:
 
     async def recheck(self) -> bool:
         """Try the ranges again if that is due. Returns whether any has become readable. Raises: Unavailable."""
-        context, has_changed = self._queue.context, False
+        context = self._queue.context
+        has_changed = False
         if context.clock.monotonic() < self._recheck_s:
             return False
         self._recheck_s = context.clock.monotonic() + QUEUE_RECHECK_S

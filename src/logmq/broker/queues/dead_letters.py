@@ -93,14 +93,16 @@ class DeadLetters:
 
     def topic_name(self) -> str | None:
         """The dead-letter topic that the settings name now."""
-        group, topic = self._state.group, self._state.topic
+        group = self._state.group
+        topic = self._state.topic
         entry = self._context.registry.of_group(group).get(topic)
         is_unique = entry is not None and entry.has_unique_name
         return dead_letter_topic(group, topic, self._queue.settings.dead_letter_topic, is_unique=is_unique)
 
     async def choose_name(self) -> None:
         """Take a unique name for the automatic topic if another queue has the usual one. Raises: Unavailable."""
-        group, topic = self._state.group, self._state.topic
+        group = self._state.group
+        topic = self._state.topic
         if not self._has_usual_name and self.topic_name() == dead_letter_topic(group, topic, AUTOMATIC):
             self._has_usual_name = not await is_name_taken(self._context, group, topic)
             if not self._has_usual_name:
@@ -127,7 +129,8 @@ class DeadLetters:
 
     async def _run(self) -> None:
         while self._has_work():
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             try:
                 async with self.lock:
                     is_throttled = await self._move_all()
@@ -145,7 +148,8 @@ class DeadLetters:
                 self._release(waiting)
         self._queue.problems.pop("dead letters", None)
         self._release(self._waiting)
-        self._task, self._waiting = None, []
+        self._task = None
+        self._waiting = []
         self._queue.payers.clear()
 
     # -- moving ------------------------------------------------------------------------------------------------------
@@ -164,7 +168,9 @@ class DeadLetters:
                 self._queue.finish(index, offsets)
             self._queue.wake()
             return False
-        target, refusal, is_throttled = await self._open_target(name), None, False
+        target = await self._open_target(name)
+        refusal = None
+        is_throttled = False
         for (index, user), offsets in self._failed().items():
             position = 0
             while position < len(offsets) and not self._charge(user, 0):
@@ -205,7 +211,8 @@ class DeadLetters:
         return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
 
     async def _open_target(self, name: str) -> TopicMetadata:
-        source, topics = self._queue.topic(), self._logs.topics
+        source = self._queue.topic()
+        topics = self._logs.topics
         if name == source.name:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
         self._check_rights(name)
@@ -225,7 +232,8 @@ class DeadLetters:
 
     def _check_rights(self, target: str) -> None:
         """Dead letters are copied with the rights of the user who named their topic. Raises: InvalidSetting."""
-        users, source = self._context.users(), self._state.topic
+        users = self._context.users()
+        source = self._state.topic
         if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
             user, address = named_by
             if users is None or not users.may_copy(user, address, source, target):
@@ -269,7 +277,8 @@ class DeadLetters:
 
     async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
         await self._queue.log.flush()
-        count, now_ms = len(letters), self._queue.context.clock.now_ms()
+        count = len(letters)
+        now_ms = self._queue.context.clock.now_ms()
         keys, values, headers = zip(*[(one.key, one.value, one.headers) for one in letters], strict=True)
         data = batch_of(
             body=encode_fields(keys, values, headers, [0] * count, range(count)),
@@ -301,10 +310,11 @@ class DeadLetters:
         if letter is None or _TIME_HEADER not in dict(letter.headers):
             return None
         # Each failure makes a new letter, so without this a limited queue could keep the message for ever.
-        message, age_ms = original_of(letter, offset), age_max_ms(self._context, self._state.group, self._queue.topic())
-        return (
-            message if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms else None
-        )
+        message = original_of(letter, offset)
+        age_ms = age_max_ms(self._context, self._state.group, self._queue.topic())
+        if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms:
+            return message
+        return None
 
     async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
         """The messages of the first of these jobs, from the topic or else from their dead letters."""
@@ -341,7 +351,8 @@ class DeadLetters:
         partitions = self._state.partitions
         in_use = {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}
         for destination in sorted([one for one in in_use if not one.is_lost]):
-            partition, start = TopicPartition(destination.topic, destination.partition), NEVER
+            partition = TopicPartition(destination.topic, destination.partition)
+            start = NEVER
             if (topic := await self.lookup.topic_of(destination)) is not None and topic.id == destination.topic_id:
                 await self._logs.refresh_bounds([partition])
                 start = self._logs.records.bounds(partition).log_start_offset
@@ -351,7 +362,8 @@ class DeadLetters:
                 self._starts[destination] = start
 
     async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
-        dead, offset = self._state.partitions[index].dead[destination], 0
+        dead = self._state.partitions[index].dead[destination]
+        offset = 0
         while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
             if gone := [job for job, at, _ in some if at < start]:
                 self._queue.finish(index, gone)

@@ -40,7 +40,9 @@ class HeldJobs:
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it has no such job."""
-        return JobState.READY if self.ready.get(offset) else JobState.DELAYED if self.delayed.get(offset) else None
+        if self.ready.get(offset):
+            return JobState.READY
+        return JobState.DELAYED if self.delayed.get(offset) else None
 
     def add(self, item: Found, now_ms: int) -> None:
         """Add what was found in a batch. A malformed message counts as ready until the queue reads it."""
@@ -128,7 +130,9 @@ class HeldBack:
 
     def unread_count(self, index: int) -> int:
         """At most how many jobs have not been looked at."""
-        return 0 if (held := self.jobs(index)) is None else max(0, self._range(index).end - held.position)
+        if (held := self.jobs(index)) is None:
+            return 0
+        return max(0, self._range(index).end - held.position)
 
     async def read(self, index: int, *, through: int = -1, chunk_count: int = NEVER) -> None:
         """Look at as many messages as a queue reads ahead, and at all up to `through`. Raises: Unavailable."""
@@ -147,7 +151,8 @@ class HeldBack:
 
     async def _read_chunk(self, index: int, held: HeldJobs) -> bool:
         """Returns whether there was anything to read."""
-        queue, start = self._queue, held.position
+        queue = self._queue
+        start = held.position
         window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)
         batches = deque(one for one in window.headers if one[1].next_offset > start)
         cancelled = queue.state.partitions[index].cancelled

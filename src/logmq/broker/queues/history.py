@@ -19,7 +19,8 @@ class History:
 
     def sample(self, counters: QueueCounters, now_ms: int) -> None:
         """Add what has happened since the last sample to the current interval."""
-        done, failed = counters.done - self._done_total, counters.retried + counters.dead - self._failed_total
+        done = counters.done - self._done_total
+        failed = counters.retried + counters.dead - self._failed_total
         if not done and not failed:
             return
         self._done_total += done
@@ -37,7 +38,8 @@ class History:
         """All intervals since the queue was loaded, up to the current one."""
         last = now_ms // QUEUE_HISTORY_INTERVAL_MS
         first = min(last, max(self._first, last + 1 - QUEUE_HISTORY_COUNT))
-        done, failed = [0] * (last + 1 - first), [0] * (last + 1 - first)
+        done = [0] * (last + 1 - first)
+        failed = [0] * (last + 1 - first)
         for interval, done_count, failed_count in zip(self._intervals, self._done, self._failed, strict=True):
             if interval >= first:
                 done[min(interval, last) - first] += done_count

@@ -29,7 +29,9 @@ Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
 
 def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int | None:
     """How old a message can get in a queue; None if it may stay for ever."""
-    return _limited_age_ms(topic, context.config) if context.registry.is_limited(group, topic.name) else None
+    if context.registry.is_limited(group, topic.name):
+        return _limited_age_ms(topic, context.config)
+    return None
 
 
 def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
@@ -41,7 +43,9 @@ def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
 
 def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]:
     """What an operator should know about a queue's hold. Its oldest ready job has been waiting since `oldest_ms`."""
-    settings, now_ms, problems = topic.settings, queue.context.clock.now_ms(), []
+    settings = topic.settings
+    now_ms = queue.context.clock.now_ms()
+    problems = []
     if not queue.settings.holds_retention:
         return []
     advice = "start workers or delete the group"
@@ -104,11 +108,14 @@ class Holds:
         except UnknownTopic:
             return None
         deletes = topic.settings.has_retention or topic.settings.is_compacted
-        return topic if deletes and any(map(self._store.leads, topic.partitions())) else None
+        if deletes and any(map(self._store.leads, topic.partitions())):
+            return topic
+        return None
 
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
         """For each partition, the first offset that is young enough for a limited hold."""
-        age_ms, limits = _limited_age_ms(topic, self._config), {}
+        age_ms = _limited_age_ms(topic, self._config)
+        limits = {}
         if age_ms is None:
             return {}
         oldest_ms = max(0, self._context.clock.now_ms() - age_ms)

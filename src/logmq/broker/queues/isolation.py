@@ -48,7 +48,9 @@ class Isolation:
 
     async def check(self, lock: Lock, selection: Selection) -> None:
         """Take those jobs from a new lock that its worker must not get, if `is_in_doubt`. Raises: Unavailable."""
-        index, offsets, end = lock.partition, selection.found, self._doubtful_ends[lock.partition]
+        index = lock.partition
+        offsets = selection.found
+        end = self._doubtful_ends[lock.partition]
         bounds = self._backlog.bounds(index)
         stable = NEVER if bounds is None else bounds.last_stable_offset
         for batch in selection.transactional:
@@ -79,7 +81,8 @@ class Isolation:
         """Drop the waiting jobs of aborted transactions now, so that they are not counted. Raises: Unavailable."""
         for index in list(self._unswept):
             while not self._queue.settings.reads_uncommitted and (start := self._unswept.get(index)) is not None:
-                bounds, waiting = self._backlog.bounds(index), self._partitions[index].waiting
+                bounds = self._backlog.bounds(index)
+                waiting = self._partitions[index].waiting
                 start = min([one.first_offset(max(start, bounds.log_start_offset if bounds else 0)) for one in waiting])
                 if start >= self._doubtful_ends[index]:
                     del self._unswept[index]

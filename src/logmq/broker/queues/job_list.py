@@ -118,7 +118,9 @@ class JobList:
         """The lowest offset from `start` on; NEVER if there is none."""
         if not self._blocks:
             return NEVER
-        return next(iter(self.offsets_in(start, NEVER, 1)), NEVER) if start else self._blocks[0].offsets[0]
+        if start:
+            return next(iter(self.offsets_in(start, NEVER, 1)), NEVER)
+        return self._blocks[0].offsets[0]
 
     def lowest_value(self) -> int:
         """The lowest value; NEVER if there is none."""
@@ -180,7 +182,9 @@ class JobList:
     def get(self, offset: int) -> Entry | None:
         """The job with this offset, if the list has it."""
         number, index = self._find(offset)
-        return None if index < 0 else (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
+        if index < 0:
+            return None
+        return (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
 
     def _find(self, offset: int) -> tuple[int, int]:
         """The number of a job's block, and its index there; -1 as the index if the list does not have it."""
@@ -209,7 +213,8 @@ class JobList:
 
     def add(self, jobs: Columns) -> None:
         """Add jobs that the list does not have. It is fastest for runs that have none of its own jobs between them."""
-        offsets, start = jobs.offsets, 0
+        offsets = jobs.offsets
+        start = 0
         while start < len(offsets):
             number, index = self._place(offsets[start])
             block = self._changing(number)
@@ -233,7 +238,8 @@ class JobList:
 
     def _place(self, offset: int) -> tuple[int, int]:
         """The number of the block for a new job, and its index there."""
-        blocks, firsts = self._blocks, self._firsts
+        blocks = self._blocks
+        firsts = self._firsts
         if not blocks or (offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT):
             blocks.append(Columns())
             firsts.append(offset)
@@ -264,7 +270,9 @@ class JobList:
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
         missing: list[int] = []
-        position, total, tries_runs = 0, len(offsets), len(offsets) > 1
+        position = 0
+        total = len(offsets)
+        tries_runs = len(offsets) > 1
         while position < total and self.count:
             number, index = self._find(offsets[position])
             length = 1
@@ -304,7 +312,8 @@ class JobList:
 
     def remove_range(self, start: int, end: int = NEVER) -> None:
         """Remove the jobs with offsets in `[start, end)`."""
-        low, high = max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end)
+        low = max(0, bisect_right(self._firsts, start) - 1)
+        high = bisect_left(self._firsts, end)
         if high - low > 2:  # the blocks between the first and the last go whole
             for block in self._blocks[low + 1 : high - 1]:
                 self.count -= len(block.offsets)

@@ -77,7 +77,8 @@ class KeyOrder:
         if (index := bisect_left(block, lowest)) == len(block):
             if number + 1 == len(self._blocks):
                 return None
-            block, index = self._blocks[number + 1], 0
+            block = self._blocks[number + 1]
+            index = 0
         return block[index] & NEVER if block[index] >> 64 == hashed else None
 
     def _insert(self, offset: int, hashed: int, *, leads: bool) -> None:

@@ -82,7 +82,8 @@ class LetterLookup:
 
     async def _doubtful(self, destination: Destination, letters: JobList) -> list[int]:
         """The jobs whose letters are not in a part of the topic that recovery has found intact."""
-        topic, partition = await self.topic_of(destination), TopicPartition(destination.topic, destination.partition)
+        topic = await self.topic_of(destination)
+        partition = TopicPartition(destination.topic, destination.partition)
         is_same = topic is not None and topic.id == destination.topic_id
         end = self._logs.records.bounds(partition).high_watermark if is_same else 0
         damaged = [range(*offsets) for one, *offsets in self._logs.store.recovery.unreadable if one == partition]
@@ -95,13 +96,16 @@ class LetterLookup:
         topic = await self.topic_of(destination)
         if topic is None or not (destination.is_lost or topic.id == destination.topic_id):
             return {}
-        wanted, records, damaged = sorted(set(places.values())), dict[int, BatchRecord | None](), []
+        wanted = sorted(set(places.values()))
+        records = dict[int, BatchRecord | None]()
+        damaged = []
         while len(records) < len(wanted):
             reading = self._queue.context.reader.select(topic, destination.partition, wanted[len(records) :], READ_SIZE)
             selection = await reading
             records |= selection.records()
             damaged += [range(*one) for one in selection.damaged]
-        found, lost = {}, []
+        found = {}
+        lost = []
         for offset, at in places.items():
             letter = records[at]
             if letter is not None and set(letter.headers).issuperset(job_headers(self._state, JobId(index, offset))):

@@ -41,7 +41,9 @@ def dead_letter_topic(group: str, topic: str, setting: str, *, is_unique: bool =
     if is_unique:  # with a single dot, it cannot be the usual name of any queue
         return _with_hash("dlq." + f"{topic}-{group}".replace(".", "_"), f"{topic} {group}")
     name = f"dlq.{topic}.{group}"
-    return name if _legal(name) == name and len(name) <= TOPIC_NAME_SIZE_MAX else _with_hash(name, name)
+    if _legal(name) == name and len(name) <= TOPIC_NAME_SIZE_MAX:
+        return name
+    return _with_hash(name, name)
 
 
 def _legal(name: str) -> str:

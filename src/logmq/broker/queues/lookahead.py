@@ -38,7 +38,9 @@ class Lookahead:
     def position(self, index: int) -> int:
         """The offset before which the queue knows all priorities."""
         jobs = self._partitions[index]
-        return jobs.cursor if self.must_read(index) else max(jobs.cursor, jobs.searched)
+        if self.must_read(index):
+            return jobs.cursor
+        return max(jobs.cursor, jobs.searched)
 
     async def search(self, index: int, end: int) -> None:
         """Search the next chunk, unless another call has reached `end`. Raises: UnknownTopic, Unavailable."""

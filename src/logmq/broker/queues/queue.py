@@ -90,7 +90,8 @@ def shortened(reason: str, job_count: int) -> str:
     """A reason as it is stored while so many jobs have one."""
     if len(reason) > JOB_REASON_SIZE_MAX:
         reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
-    data, size_max = reason.encode(errors="replace"), max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
+    data = reason.encode(errors="replace")
+    size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
     return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
 
 
@@ -234,7 +235,9 @@ class Queue:
 
     def _promote(self) -> None:
         """Make due jobs ready, and blocked ones if keys no longer matter. It continues in the next turn if need be."""
-        now_ms, budget, partitions = self._clock.now_ms(), JOBS_PER_STEP, self.state.partitions.values()
+        now_ms = self._clock.now_ms()
+        budget = JOBS_PER_STEP
+        partitions = self.state.partitions.values()
         for jobs in partitions:
             if jobs.blocked.count and budget > 0 and not self.settings.is_ordered:
                 offsets = jobs.blocked.offsets_in(0, NEVER, budget)
@@ -253,7 +256,8 @@ class Queue:
         self.wake()
 
     def _expire_locks(self) -> None:
-        now_s, now_ms = self._clock.monotonic(), self._clock.now_ms()
+        now_s = self._clock.monotonic()
+        now_ms = self._clock.now_ms()
         locks = self.state.locks()
         next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
         self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
@@ -421,7 +425,8 @@ class Queue:
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
-        jobs, order = self.state.partitions[index], (self.order or {}).get(index)
+        jobs = self.state.partitions[index]
+        order = (self.order or {}).get(index)
         blocked = jobs.ready.pop(() if order is None else filter(order.is_follower, offsets))
         jobs.blocked.add(blocked)
         return bool(blocked.offsets)
@@ -480,13 +485,15 @@ class Queue:
 
     def _note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
         if not lock.is_kafka:  # its client has no receipts
-            now_ms, cursor = self._clock.now_ms(), self.state.partitions[lock.partition].cursor
+            now_ms = self._clock.now_ms()
+            cursor = self.state.partitions[lock.partition].cursor
             endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
             self.log.change(Scanned(self.state.number, lock.partition, cursor, endings=endings))
 
     def forget_old_endings(self) -> None:
         """Forget the failed attempts that no worker will ask about any more."""
-        endings, oldest_ms = self.state.endings, self._clock.now_ms() - JOB_ENDINGS_KEPT_MS
+        endings = self.state.endings
+        oldest_ms = self._clock.now_ms() - JOB_ENDINGS_KEPT_MS
         while endings and next(iter(endings.values())).time_ms < oldest_ms:
             endings.popitem(last=False)
 
@@ -524,14 +531,17 @@ class Queue:
         if entry is not None and entry[2]:
             return LockLost(job, "the job is waiting for its next attempt")
         if entry is None and jobs.has_read(id.offset):
-            return JobFinishedElsewhere(job) if (token, id.offset) in self.state.endings else JobFinished(job)
+            if (token, id.offset) in self.state.endings:
+                return JobFinishedElsewhere(job)
+            return JobFinished(job)
         return UnknownJob(f"{job} has not been handed out to a worker of group {self.state.group}")
 
     def release_worker(
         self, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None, token_max: int = NEVER
     ) -> None:
         """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
-        topic, reason = self.state.topic, f"worker {worker} left without finishing it"
+        topic = self.state.topic
+        reason = f"worker {worker} left without finishing it"
         for lock in self.state.locks():
             offsets = lock.by_worker().get(worker)
             if offsets and lock.token <= token_max and (partitions is None or (topic, lock.partition) in partitions):
@@ -567,7 +577,8 @@ class Queue:
     def _retry(self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int) -> None:
         """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
         self._count_attempts(lock, len(offsets), failed_ms)
-        jobs, exhausted = Columns(), []
+        jobs = Columns()
+        exhausted = []
         for offset in sorted(offsets):
             attempts = lock.attempts[offset]
             if attempts >= self.settings.attempts_max:
@@ -592,7 +603,8 @@ class Queue:
         if not self.settings.dead_letter_topic:
             self.finish(lock.partition, offsets)
             return
-        now_ms, failed_count = self._clock.now_ms(), sum([len(jobs.failed) for jobs in self.state.partitions.values()])
+        now_ms = self._clock.now_ms()
+        failed_count = sum([len(jobs.failed) for jobs in self.state.partitions.values()])
         reason = shortened(reason, failed_count + len(offsets))
         if lock.user:
             self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})

@@ -164,7 +164,8 @@ class Queues:
         """The settings in force for a group. The result is the same object for as long as nothing has changed."""
         own = self._context.group_settings
         if (version := own.version + self._registry.version) != self._settings_version:
-            self._settings_version, self._settings = version, {}
+            self._settings_version = version
+            self._settings = {}
         settings = self._settings.get(group)
         if settings is None:
             settings = queue_settings(
@@ -249,7 +250,8 @@ class Queues:
 
     async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
         """An attempt that fails or is cancelled may have locked jobs. They are returned, also by a new coordinator."""
-        router, clock = self.coordinators.router, self._context.clock
+        router = self.coordinators.router
+        clock = self._context.clock
         assert router is not None
         deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
@@ -302,17 +304,21 @@ class Queues:
             if self._logs.alone or not all(map(_has_receipt, acks)):
                 raise
             return await self._acknowledge_again(group, worker, checked)
-        return _refusals(acks, failures) if any(failures) else [None] * len(acks)
+        if any(failures):
+            return _refusals(acks, failures)
+        return [None] * len(acks)
 
     async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:
         """Repeat acknowledgements whose outcome is unknown, as after a change of coordinators.
 
         Each job is acknowledged on its own, since JobFinished would not tell whether all jobs of a lock are finished.
         """
-        router, clock = self.coordinators.router, self._context.clock
+        router = self.coordinators.router
+        clock = self._context.clock
         assert router is not None
         singles = [(number, replace(ack, offsets=[one])) for number, ack in enumerate(acks) for one in {*ack.offsets}]
-        repeated, deadline_s = [ack for _, ack in singles], clock.monotonic() + ROUTE_TIME_MAX_S
+        repeated = [ack for _, ack in singles]
+        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
             try:
                 failures = await self._acknowledge(group, worker, repeated)
@@ -442,7 +448,8 @@ class Queues:
 
     @routed("queues.history")
     async def _history(self, group: str, topic: str) -> QueueHistory:
-        served, now_ms = self.coordinators.of(group).find(group, topic), self._context.clock.now_ms()
+        served = self.coordinators.of(group).find(group, topic)
+        now_ms = self._context.clock.now_ms()
         served.history.sample(served.queue.counters, now_ms)
         return served.history.report(now_ms)
 
@@ -553,7 +560,8 @@ class Queues:
             await self._holds.update()
 
     async def _all_start_offsets(self, topics: list[str]) -> Starts:
-        found, router = await self._start_offsets(topics), self.coordinators.router
+        found = await self._start_offsets(topics)
+        router = self.coordinators.router
         for answer in [] if router is None else await router.call_others(self._start_offsets, topics):
             for topic, starts in answer.items():
                 found[topic] |= starts
@@ -573,7 +581,8 @@ class Queues:
 
 def _checked(acks: Sequence[Ack]) -> list[Ack]:
     """The acknowledgements, with long reasons shortened. Raises: InvalidJobRequest."""
-    count, has_reasons = 0, False
+    count = 0
+    has_reasons = False
     for ack in acks:
         count += len(ack.offsets)
         has_reasons = has_reasons or bool(ack.reason)

@@ -207,7 +207,9 @@ class Window:
             count = max(bisect_right(sizes, into.size_max - into.size) - 1, int(into.fits(sizes[1])))
             if count < len(found):
                 into.is_full, offsets = True, offsets[: bisect_left(offsets, found[count])]
-            found, payloads, size = found[:count], payloads[:count], sizes[count]
+            found = found[:count]
+            payloads = payloads[:count]
+            size = sizes[count]
         if len(found) < len(offsets):
             into.missing += sorted({*offsets}.difference(found))
         if found:
@@ -218,7 +220,8 @@ class Window:
     async def _select_records(self, number: int, offsets: list[int], into: Selection) -> int:
         """Add messages of one batch. Returns how many of the offsets have been dealt with."""
         position, header = self.headers[number]
-        split, stored = self._split, b""
+        split = self._split
+        stored = b""
         if split is None or split.header is not header:
             try:
                 split = await self._split_batch(header, self.chunk.data[position : position + header.size])
@@ -297,8 +300,11 @@ class JobReader:
         self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int, *, needs_one: bool = True
     ) -> Selection:
         """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
-        selection, position, source = Selection(size_max, needs_one), 0, (topic.id, index)
-        partition, read_count = TopicPartition(topic.name, index), 0
+        selection = Selection(size_max, needs_one)
+        position = 0
+        source = (topic.id, index)
+        partition = TopicPartition(topic.name, index)
+        read_count = 0
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
@@ -338,7 +344,9 @@ class JobReader:
     def _find(self, source: _Source, offset: int) -> Window | None:
         windows = self._windows.get(source, ())
         number = bisect_right(windows, offset, key=_first_offset) - 1
-        return windows[number] if number >= 0 and offset < windows[number].chunk.next_offset else None
+        if number >= 0 and offset < windows[number].chunk.next_offset:
+            return windows[number]
+        return None
 
     def keep(self, source: _Source, window: Window) -> None:
         """Cache a window, which must have all the records in its range, or note that it was used."""

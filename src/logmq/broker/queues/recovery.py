@@ -85,13 +85,15 @@ class Recovery:
         jobs = self._state.partitions[index]
         is_missing = index >= topic.partition_count
         bounds = Bounds(0, 0, 0, 0) if is_missing else self._logs.records.bounds(TopicPartition(topic.name, index))
-        start, end = bounds.log_start_offset, bounds.high_watermark
+        start = bounds.log_start_offset
+        end = bounds.high_watermark
         # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
         anchors = [one for one in jobs.anchors if start <= one.offset < end and self._logs.alone]
         matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
-        offset, jobs.searched = min(jobs.cursor, end), min(jobs.searched, end)
+        offset = min(jobs.cursor, end)
+        jobs.searched = min(jobs.searched, end)
         if jobs.cursor > end:
             self.lost_count += jobs.cursor - end
             self.problems["messages"] = (

@@ -67,7 +67,8 @@ Found: TypeAlias = Run | Message | UnreadableBatch
 
 async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:
     """What a chunk has in a range that ends between two batches: in steps, each with the offset after it."""
-    items, takes_long = _examine(window, unread, needs_keys), _takes_long(window, needs_keys)
+    items = _examine(window, unread, needs_keys)
+    takes_long = _takes_long(window, needs_keys)
     while True:
         some = islice(items, _STEP_COUNT)
         found = await asyncio.to_thread(list, some) if takes_long else list(some)
@@ -116,7 +117,8 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
     for position, header in window.headers:
         if header.attributes & CONTROL or not header.record_count or not cursor < header.next_offset <= end:
             continue
-        first, has_gaps = max(cursor, header.base_offset), header.record_count <= header.last_offset_delta
+        first = max(cursor, header.base_offset)
+        has_gaps = header.record_count <= header.last_offset_delta
         if may_need_records or has_gaps or header.compression:
             try:
                 body = body_of(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
@@ -137,7 +139,8 @@ def _runs(header: BatchHeader, first: int) -> Iterator[Run]:
 def _messages(split: Split, first: int) -> Iterator[Message]:
     for start in range(bisect_left(split.offsets, first), len(split.offsets), _STEP_COUNT):
         part = split.part(list(split.offsets[start : start + _STEP_COUNT]))
-        batch, malformed = part.batch, part.malformed
+        batch = part.batch
+        malformed = part.malformed
         messages = list(map(_message, decode(batch, len(batch)))) if batch else []
         messages += [Message(offset, -1, None, error=reason_for(error)) for offset, error in malformed.items()]
         yield from sorted(messages) if malformed else messages

@@ -74,7 +74,8 @@ class ServedQueue:
 
     async def take(self, handout: Handout) -> None:
         """Add the jobs that are ready now to a handout. Raises: UnknownPartition, and as `Intake.fill`."""
-        queue, topic = self.queue, self.queue.topic()
+        queue = self.queue
+        topic = self.queue.topic()
         partitions = handout.request.topics[topic.name]
         for index in partitions or ():
             if not 0 <= index < topic.partition_count:
@@ -109,7 +110,8 @@ class ServedQueue:
         queue = self.queue
         first = self._turn
         for number in range(first, first + len(indexes)):
-            index, count = indexes[number % len(indexes)], len(handout.taken)
+            index = indexes[number % len(indexes)]
+            count = len(handout.taken)
             if queue.state.partitions[index].ready.count:
                 await self._take_from(topic, index, handout)
                 if len(handout.taken) > count:
@@ -119,7 +121,9 @@ class ServedQueue:
 
     async def _take_by_priority(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
         """Take from whichever partition has the most urgent jobs, again and again. Equal ones take turns."""
-        queue, partitions, used = self.queue, self.queue.state.partitions, set[int]()
+        queue = self.queue
+        partitions = self.queue.state.partitions
+        used = set[int]()
         in_turn = [*indexes[self._turn :], *indexes[: self._turn]]
         while not handout.is_full and queue.capacity() > 0:
             ready = [index for index in in_turn if partitions[index].ready.count]
@@ -137,7 +141,8 @@ class ServedQueue:
                 await asyncio.sleep(0)
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
-        queue, jobs = self.queue, self.queue.state.partitions[index]
+        queue = self.queue
+        jobs = self.queue.state.partitions[index]
         while True:
             if queue.lacks_keys:
                 await self.intake.read_keys(self.dead_letters.messages)
@@ -185,7 +190,8 @@ class ServedQueue:
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
-        queue, offsets = self.queue, list(lock.attempts)
+        queue = self.queue
+        offsets = list(lock.attempts)
         selection = await queue.context.reader.select(
             topic, lock.partition, offsets, handout.size_left, needs_one=not handout.taken
         )
@@ -219,12 +225,15 @@ class ServedQueue:
 
         If one has a dead letter instead, select that job alone.
         """
-        index, lost, kept = lock.partition, list[int](), list[int]()
+        index = lock.partition
+        lost = list[int]()
+        kept = list[int]()
         for damaged in selection.damaged:
             self.damage.note(index, damaged)
         async for offset in in_turns([one for one in selection.missing if one not in selection.malformed], 1_000):
             if (record := await self.dead_letters.stand_in(index, offset)) is not None:
-                selection, batch = Selection(selection.size_max, selection.needs_one), encode([record])
+                selection = Selection(selection.size_max, selection.needs_one)
+                batch = encode([record])
                 selection.is_full = not selection.fits(len(batch))
                 if not selection.is_full:
                     selection.add(batch, [offset])

@@ -60,7 +60,8 @@ class Split:
             self.offsets = self._stored_offsets()
 
     def _stored_offsets(self) -> list[int]:
-        body, base = self.body, self.header.base_offset
+        body = self.body
+        base = self.header.base_offset
         try:
             offsets = [
                 base + varint_at(body, varint_at(body, varint_at(body, position)[1] + 1)[1])[0]
@@ -74,7 +75,9 @@ class Split:
 
     def count_within(self, offsets: list[int], size_max: int) -> int:
         """For how many of these ascending offsets the records fit into a batch of this size."""
-        positions, last, size = self.positions, len(self.positions) - 1, HEADER_SIZE
+        positions = self.positions
+        last = len(self.positions) - 1
+        size = HEADER_SIZE
         if size + len(self.body) <= size_max:
             return len(offsets)
         for count, offset in enumerate(offsets):
@@ -86,7 +89,9 @@ class Split:
 
     def part(self, offsets: list[int], stored: bytes = b"") -> Part:
         """The records at these ascending offsets. `stored` is the whole batch, if that may be returned as it is."""
-        body, positions, header = self.body, self.positions, self.header
+        body = self.body
+        positions = self.positions
+        header = self.header
         first = bisect_left(self.offsets, offsets[0])
         numbers: Sequence[int] = range(first, first + len(offsets))
         if list(self.offsets[first : first + len(offsets)]) != offsets:
@@ -121,14 +126,19 @@ class Split:
             doubtful = self._unusual(numbers) if abs(self.header.base_timestamp_ms) < _TIME_END // 2 else numbers
         except IndexError:
             doubtful = numbers
-        return {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))} if doubtful else {}
+        if doubtful:
+            return {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))}
+        return {}
 
     def _unusual(self, numbers: Sequence[int]) -> list[int]:
         """Leave out the records that are plainly sound: without headers, and with no number of more than two bytes.
 
         It runs for every job, so the varints are read inline, at half the cost. Raises: IndexError.
         """
-        body, positions, offsets, base = self.body, self.positions, self.offsets, self.header.base_offset
+        body = self.body
+        positions = self.positions
+        offsets = self.offsets
+        base = self.header.base_offset
         unusual = []
         for number in numbers:
             at = positions[number]
@@ -158,7 +168,8 @@ class Split:
 
     def _fault(self, number: int) -> str:
         """Follow the fields of a record as `decode` does. Returns what is wrong with it, if anything."""
-        body, header = self.body, self.header
+        body = self.body
+        header = self.header
         try:
             size, position = varint_at(body, self.positions[number])
             end = position + size

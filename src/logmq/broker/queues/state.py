@@ -327,7 +327,9 @@ class PartitionState:
 
     def most_urgent(self) -> tuple[int, JobList]:
         """The highest priority of the ready jobs, of which there must be some, and the jobs that have it."""
-        return (0, self.ready) if isinstance(self.ready, JobList) else self.ready.top()
+        if isinstance(self.ready, JobList):
+            return (0, self.ready)
+        return self.ready.top()
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it is finished or has not been read."""
@@ -337,7 +339,9 @@ class PartitionState:
             return JobState.READY
         if self.delayed.get(offset):
             return JobState.DELAYED
-        return JobState.DEAD if offset in self.failed or any(one.get(offset) for one in self.dead.values()) else None
+        if offset in self.failed or any(one.get(offset) for one in self.dead.values()):
+            return JobState.DEAD
+        return None
 
     def has_read(self, offset: int) -> bool:
         """Whether the queue has read the message at this offset."""
@@ -357,7 +361,8 @@ class PartitionState:
     def take_out(self, offsets: list[int]) -> None:
         """Remove jobs from whichever collection has them."""
         if not self.running.keys().isdisjoint(offsets):
-            running, others = self.running, []
+            running = self.running
+            others = []
             for offset in offsets:
                 if (lock := running.pop(offset, None)) is None:
                     others.append(offset)
@@ -454,7 +459,8 @@ class QueueState:
             case Scanned():
                 self._add(self.partitions[change.partition], change)
             case Requeued():
-                jobs, columns = self.partitions[change.partition], Columns.unpack(change.jobs)
+                jobs = self.partitions[change.partition]
+                columns = Columns.unpack(change.jobs)
                 jobs.take_out(columns.offsets.tolist())
                 (jobs.delayed if change.is_delayed else jobs.ready).add(columns)
                 if change.error is not None:
@@ -595,7 +601,9 @@ class QueueState:
 
 def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Change]:
     """The part of a snapshot for one partition. It copies now only what is quick to copy."""
-    cursor, locks, failed = jobs.cursor, jobs.locks(), _in_pieces(jobs.failed)
+    cursor = jobs.cursor
+    locks = jobs.locks()
+    failed = _in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
     position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, searched=jobs.searched)
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
@@ -616,6 +624,7 @@ def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Chan
 
 def _in_pieces(items: dict[K, V]) -> Iterator[dict[K, V]]:
     """The items that a dictionary has now. The methods of `dict` copy an `OrderedDict` faster than its own."""
-    keys, values = list(dict.keys(items)), list(dict.values(items))
+    keys = list(dict.keys(items))
+    values = list(dict.values(items))
     starts = range(0, len(keys), _ITEMS_PER_ROW)
     return (dict(zip(keys[at : at + _ITEMS_PER_ROW], values[at : at + _ITEMS_PER_ROW], strict=True)) for at in starts)

@@ -88,7 +88,8 @@ class StateLog:
         turn_weight = 0
         async for data in read_rows(self._store, self._partition):
             if isinstance(data, Damaged):
-                self.damage, target = data, None
+                self.damage = data
+                target = None
                 continue
             self._weight += len(data) + _ROW_WEIGHT
             if (turn_weight := turn_weight + len(data) + _ROW_WEIGHT) >= _TURN_WEIGHT:
@@ -96,7 +97,8 @@ class StateLog:
                 await asyncio.sleep(0)
             row = decode_row(data)
             if isinstance(row, SnapshotStart):
-                target, self._weight = {}, 0
+                target = {}
+                self._weight = 0
             elif target is None:
                 continue
             elif isinstance(row, SnapshotEnd):
@@ -132,7 +134,8 @@ class StateLog:
 
     def rewrite(self) -> None:
         """Store a snapshot soon, because the state has been changed in a way for which there is no row."""
-        self._needs_snapshot, self._pending = True, []
+        self._needs_snapshot = True
+        self._pending = []
         self._write_soon()
 
     def _write_soon(self) -> None:
@@ -163,7 +166,8 @@ class StateLog:
     async def _write_all(self) -> None:
         """Write until nobody waits. Everything that arrives during one commit goes into the next."""
         while True:
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             try:
                 await self._write()
             except asyncio.CancelledError:
@@ -180,7 +184,8 @@ class StateLog:
                 return
 
     async def _recover(self, waiting: list[asyncio.Future[None]], error: LogMQError) -> None:
-        self._needs_snapshot, self._pending = True, []
+        self._needs_snapshot = True
+        self._pending = []
         self._fail(waiting, str(error))
         if not self._is_failing:
             self._is_failing = True
@@ -192,23 +197,32 @@ class StateLog:
             set_outcome(future, None, _not_stored(reason))
 
     async def _write(self) -> None:
-        rows, self._pending = self._pending, []
+        rows = self._pending
+        self._pending = []
         if self._needs_snapshot or self._weight > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR):
             await self._write_snapshot()
         elif rows:
             await self._append(rows)
 
     async def _write_snapshot(self) -> None:
-        self._needs_snapshot, self._weight, self._snapshot_size = False, 0, 0
+        self._needs_snapshot = False
+        self._weight = 0
+        self._snapshot_size = 0
         self._unsaved = set(self.queues)
-        starts, piece, size, turn_weight = [], [], 0, 0
+        starts = []
+        piece = []
+        size = 0
+        turn_weight = 0
         for row in self._snapshot():
             piece.append(_encode(row))
             weight = len(piece[-1]) + _ROW_WEIGHT
-            size, turn_weight, self._snapshot_size = size + weight, turn_weight + weight, self._snapshot_size + weight
+            size = size + weight
+            turn_weight = turn_weight + weight
+            self._snapshot_size = self._snapshot_size + weight
             if size >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
                 starts.append(await self._append(piece))
-                piece, size = [], 0
+                piece = []
+                size = 0
             elif turn_weight >= _TURN_WEIGHT:
                 turn_weight = 0
                 await asyncio.sleep(0)

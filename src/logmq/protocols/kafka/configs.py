@@ -261,9 +261,12 @@ def _default_chain(config: TopicConfig, broker: Config) -> list[Fields]:
 
 def _broker_chain(name: str, setting: str, broker: Config) -> list[Fields]:
     """The broker's value, unless it is the default, and the default."""
-    value, default = _text(getattr(broker, setting)), _text(SETTINGS[setting].default)
+    value = _text(getattr(broker, setting))
+    default = _text(SETTINGS[setting].default)
     default_entry = _synonym(name, default, ConfigSource.DEFAULT)
-    return [default_entry] if value == default else [_synonym(name, value, ConfigSource.STATIC_BROKER), default_entry]
+    if value == default:
+        return [default_entry]
+    return [_synonym(name, value, ConfigSource.STATIC_BROKER), default_entry]
 
 
 def _synonym(name: str, value: str, source: ConfigSource) -> Fields:
@@ -295,10 +298,12 @@ def describe_group(
     described: list[Fields] = []
     for name in _chosen([*GROUP_SETTINGS, *QUEUE_SETTINGS], names):
         if (row := QUEUE_SETTINGS.get(name)) is None:
-            kind, meaning = Type.INT, SETTINGS[GROUP_SETTINGS[name]].meaning
+            kind = Type.INT
+            meaning = SETTINGS[GROUP_SETTINGS[name]].meaning
             chain = _broker_chain(f"group.{name}", GROUP_SETTINGS[name], config)
         else:
-            kind, meaning = _queue_setting_type(row), row.meaning
+            kind = _queue_setting_type(row)
+            meaning = row.meaning
             chain = _queue_chain(row, config, kafka_only=kafka_only)
         if name in own:
             chain = [_synonym(name, _text(own[name]), ConfigSource.GROUP), *chain]
@@ -311,7 +316,9 @@ def _queue_chain(row: QueueSetting, broker: Config, *, kafka_only: bool) -> list
     name = row.name if row.broker_setting is None else f"group.{row.name}"
     value, default = (_text(row.default_in(one, kafka_only=kafka_only)) for one in (broker, _UNCONFIGURED))
     default_entry = _synonym(name, default, ConfigSource.DEFAULT)
-    return [default_entry] if value == default else [_synonym(name, value, ConfigSource.STATIC_BROKER), default_entry]
+    if value == default:
+        return [default_entry]
+    return [_synonym(name, value, ConfigSource.STATIC_BROKER), default_entry]
 
 
 def _queue_setting_type(row: QueueSetting) -> Type:

@@ -330,7 +330,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         """Write the responses that are ready, up to the first one that is not."""
         while self._in_flight:
             pending = self._in_flight[0]
-            frame, response = pending.frame, pending.response
+            frame = pending.frame
+            response = pending.response
             if response is not None and not isinstance(response, _READY):
                 if not response.done():
                     return
@@ -350,7 +351,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             refused: BaseException = error
             unexpected = False
         except Exception as error:
-            refused, unexpected = error, True
+            refused = error
+            unexpected = True
         self._in_flight.clear()
         self._in_flight_size = 0
         if unexpected:

@@ -196,7 +196,9 @@ def share_code(error: errors.LogMQError) -> ErrorCode:
     """The code of an error in ShareFetch or ShareAcknowledge, whose clients know only the errors of partitions."""
     if isinstance(error, errors.NotCoordinator | errors.CoordinatorLoading | errors.Throttled):
         return ErrorCode.not_leader_or_follower
-    return ErrorCode.unknown_topic_or_partition if isinstance(error, errors.UnknownGroup) else code_of(error)
+    if isinstance(error, errors.UnknownGroup):
+        return ErrorCode.unknown_topic_or_partition
+    return code_of(error)
 
 
 def transaction_code(error: errors.LogMQError, version: int, fenced_since: int) -> ErrorCode:

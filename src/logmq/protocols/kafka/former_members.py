@@ -21,7 +21,8 @@ class FormerMember:
 
     def note(self, group: str, now_s: float) -> None:
         """Record that the client took itself for a member of a group that has none."""
-        self._group, self._until_s = group, now_s + _REJOIN_S
+        self._group = group
+        self._until_s = now_s + _REJOIN_S
 
     def is_of(self, group: str, now_s: float) -> bool:
         """Whether the client is expected to join this group again."""

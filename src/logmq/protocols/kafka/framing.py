@@ -152,7 +152,8 @@ class Frames:
             chunk = chunk[len(missing) :]
         elif self._have:
             chunk = self._complete(chunk, frames)
-        position, end = 0, len(chunk)
+        position = 0
+        end = len(chunk)
         while position < end:
             size = self._size_at(chunk, position)
             stop = position + size
@@ -199,7 +200,8 @@ class Frames:
         return chunk[missing:]
 
     def _keep(self, chunk: bytes, pending_size: int) -> None:
-        self.pending_size, self.is_large = pending_size, pending_size > KAFKA_SMALL_REQUEST_SIZE
+        self.pending_size = pending_size
+        self.is_large = pending_size > KAFKA_SMALL_REQUEST_SIZE
         self._have += len(chunk)
         last = self._chunks[-1] if self._chunks else None
         if len(chunk) >= _SMALL_CHUNK_SIZE:
@@ -210,7 +212,11 @@ class Frames:
             self._chunks.append(bytearray(chunk))
 
     def _drop(self) -> None:
-        self._chunks, self._buffer, self._have, self.pending_size, self.is_large = [], None, 0, 0, False
+        self._chunks = []
+        self._buffer = None
+        self._have = 0
+        self.pending_size = 0
+        self.is_large = False
 
     def _size_at(self, data: bytes, position: int) -> int:
         """The size in bytes of the request at `position`; 0 if too few bytes are there to tell. Raises: BadFrame."""

@@ -93,7 +93,8 @@ class Reservation:
         """Release the memory, or stop waiting for it."""
         self._complete = False
         if self.size:
-            size, self.size = self.size, 0
+            size = self.size
+            self.size = 0
             self._intake.leave(self, size, waited=self._waits)
             self._waits = False
 
@@ -185,7 +186,9 @@ class Intake:
         pool.admit_waiting(self._clock.monotonic())
 
     def _pool(self, size: int) -> _Pool:
-        return self._large if size > KAFKA_LARGE_REQUEST_SIZE else self._ordinary
+        if size > KAFKA_LARGE_REQUEST_SIZE:
+            return self._large
+        return self._ordinary
 
     def _evict_slow(self) -> None:
         """While connections wait for memory, evict those that are too slow."""

@@ -90,7 +90,8 @@ class KeptLocks:
         self._job_count -= len(kept.offsets)
         kept.offsets.update(offsets)
         self._job_count += len(kept.offsets)
-        kept.context, kept.lock_ms = context, lock_ms
+        kept.context = context
+        kept.lock_ms = lock_ms
         context.kept_locks.add(id)
         loop = asyncio.get_running_loop()
         self._young[id] = loop.time() + lock_ms / 2000
@@ -100,7 +101,10 @@ class KeptLocks:
 
     def _arm(self) -> None:
         """Give the young locks their timers. One that is overdue is renewed now, before its queue lets it expire."""
-        loop, young, self._young, self._is_arming = asyncio.get_running_loop(), self._young, {}, False
+        loop = asyncio.get_running_loop()
+        young = self._young
+        self._young = {}
+        self._is_arming = False
         for id, due in young.items():
             if due <= loop.time():
                 self._on_timer(id)

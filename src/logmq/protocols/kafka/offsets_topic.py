@@ -46,7 +46,9 @@ def encode_lines(payloads: Sequence[bytes], offset_deltas: Sequence[int]) -> tup
     They are smaller than the lines.
     """
     found = [(*record, delta) for line, delta in zip(payloads, offset_deltas, strict=True) if (record := _record(line))]
-    keys, values, deltas = [one[0] for one in found], [one[1] for one in found], [one[2] for one in found]
+    keys = [one[0] for one in found]
+    values = [one[1] for one in found]
+    deltas = [one[2] for one in found]
     return encode_fields(keys, values, [()] * len(found), [0] * len(found), deltas), len(found)
 
 
@@ -62,7 +64,9 @@ def _record(line: bytes) -> tuple[bytes, bytes | None] | None:
     if "membership" not in fields:
         return _GROUP_KEY + group, None
     membership = fields["membership"] or {}
-    return None if membership.get("type") else (_GROUP_KEY + group, _membership(membership))
+    if membership.get("type"):
+        return None
+    return (_GROUP_KEY + group, _membership(membership))
 
 
 def _offset(fields: Mapping[str, Any]) -> bytes:
@@ -72,7 +76,8 @@ def _offset(fields: Mapping[str, Any]) -> bytes:
 
 def _membership(fields: Mapping[str, Any]) -> bytes:
     """The members of a classic group; of one that the last member has left, if there are no fields."""
-    protocol, members = fields.get("protocol_name"), fields.get("members", ())
+    protocol = fields.get("protocol_name")
+    members = fields.get("members", ())
     pieces = [
         _I16.pack(_VALUE_VERSION),
         _string(fields.get("protocol_type", _CONSUMER)),

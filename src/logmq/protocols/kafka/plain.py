@@ -67,7 +67,8 @@ def as_batches(
     overhead = 3 * len(varint(end + HEADER_SIZE))
     """By how many bytes at most a record is larger than its frame: the sizes of three numbers."""
     encoded: list[bytes] = []
-    first, remaining = 0, size_max
+    first = 0
+    remaining = size_max
     for stop, timestamp_ms in stretches(chunk, starts):
         limit = remaining - HEADER_SIZE + starts[first]
         last = bisect_right(range(stop), limit, first, key=lambda n: ends[n] + overhead * (n + 1 - first))
@@ -162,7 +163,8 @@ async def continuation_after_conversion(
     before = [one for one in records_in(topic, chunk, chunk.first_offset).records if one.offset <= offset]
     if not before or before[-1].key is not None:
         return offset
-    start, size = before[-1].offset, frames.HEADER_SIZE + len(before[-1].value or b"")
+    start = before[-1].offset
+    size = frames.HEADER_SIZE + len(before[-1].value or b"")
     return start if start + size - 1 == offset else offset
 
 

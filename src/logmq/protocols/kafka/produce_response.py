@@ -107,9 +107,12 @@ def pack_stored(
     For a plain topic, LogMQ's own client gets -2 minus the position of the first frame in place of the log start
     offset. From that it works out the offsets that Kafka's protocol cannot report.
     """
-    version, first_offset, append_time_ms = frame.version, result.first_offset, outcome.append_time_ms
+    version = frame.version
+    first_offset = result.first_offset
+    append_time_ms = outcome.append_time_ms
     if outcome.plain_count:
-        first_offset, append_time_ms = reported_offset(result, outcome.plain_count), result.timestamp_ms
+        first_offset = reported_offset(result, outcome.plain_count)
+        append_time_ms = result.timestamp_ms
     if outcome.plain_count and frame.client_id.startswith(_OWN_CLIENT):
         log_start_offset = -2 - result.first_offset
     else:
@@ -132,7 +135,8 @@ def _log_start_offset(context: KafkaContext, partition: TopicPartition) -> int:
 def _pack_partition(
     frame: Frame, context: KafkaContext, hints: LeaderHints, name: str, outcome: PartitionResult, result: AppendResult
 ) -> bytes:
-    version, tags = frame.version, b"\x00"
+    version = frame.version
+    tags = b"\x00"
     if isinstance(result, Appended):
         return pack_stored(frame, context, TopicPartition(name, outcome.partition_index), outcome, result)
     count_error(PRODUCE, code_of(result), context)

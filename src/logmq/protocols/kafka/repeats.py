@@ -53,7 +53,8 @@ class Repeats:
 
     def answer(self, chunk: bytes) -> tuple[Frame, Any] | None:
         """The request in `chunk` and its response, if it is exactly one that repeats the last one."""
-        same, last = self._same, self._frame
+        same = self._same
+        last = self._frame
         if self.append is None or not chunk.startswith(same, _HEAD.size):
             return None
         size, key, version, correlation_id = _HEAD.unpack_from(chunk)
@@ -84,4 +85,6 @@ def _records_in(data: bytes | bytearray, position: int, version: int) -> Octets 
         begin = reader.position
         if begin + length != end or not data.endswith(_EMPTY_TAGS):
             return None
-    return data[begin:end] if end - begin < _COPIED_SIZE_MAX else memoryview(data)[begin:end]
+    if end - begin < _COPIED_SIZE_MAX:
+        return data[begin:end]
+    return memoryview(data)[begin:end]

@@ -57,7 +57,8 @@ class Sasl:
             self.failed = not self._done
             raise ApiError(ErrorCode.illegal_sasl_state, "Send SaslHandshake first, and log in only once.")
         self.failed = True  # until it succeeds, so that an exchange that is cancelled meanwhile has failed
-        answer, principal = b"", None
+        answer = b""
+        principal = None
         if self._mechanism == PLAIN:
             principal = await _plain(message, authenticator, session)
         else:
@@ -66,7 +67,8 @@ class Sasl:
             principal = scram.principal
         self.failed = False
         if principal is not None:
-            self._done, self._scram = True, None
+            self._done = True
+            self._scram = None
             session.become(principal, Method.PASSWORD if self._mechanism == PLAIN else Method.SCRAM)
         return answer
 

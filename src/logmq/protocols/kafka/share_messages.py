@@ -167,7 +167,9 @@ def _pack_partitions(parts: list[bytes], partitions: Mapping[int, PartitionAnswe
 
 
 def _error(failure: Failure | None) -> bytes:
-    return _NO_ERROR if failure is None else _I16.pack(failure.code.value) + string_of(failure.message, True)
+    if failure is None:
+        return _NO_ERROR
+    return _I16.pack(failure.code.value) + string_of(failure.message, True)
 
 
 def _acquired(offsets: Sequence[int], attempts: Sequence[int]) -> list[bytes]:
@@ -175,7 +177,8 @@ def _acquired(offsets: Sequence[int], attempts: Sequence[int]) -> list[bytes]:
     count = len(offsets)
     if count and offsets[-1] - offsets[0] == count - 1 and attempts.count(attempts[0]) == count:
         return [_ACQUIRED.pack(offsets[0], offsets[-1], attempts[0])]
-    ranges, first = [], 0
+    ranges = []
+    first = 0
     for number in range(1, count + 1):
         if number == count or offsets[number] != offsets[number - 1] + 1 or attempts[number] != attempts[first]:
             ranges.append(_ACQUIRED.pack(offsets[first], offsets[number - 1], attempts[first]))

@@ -74,7 +74,9 @@ class ShareSession:
     def for_queue(self, ack: Ack) -> Ack:
         """The consumer's acknowledgement with the queue's offsets."""
         known = self.plain_offsets.get(TopicPartition(ack.topic, ack.partition))
-        return replace(ack, offsets=[known.get(offset, offset) for offset in ack.offsets]) if known else ack
+        if known:
+            return replace(ack, offsets=[known.get(offset, offset) for offset in ack.offsets])
+        return ack
 
     def note_applied(self, ack: Ack) -> None:
         """Forget the offsets in the consumer's acknowledgement. Those that it renews become the newest."""
@@ -132,7 +134,8 @@ class ShareSessions:
             reason = "the broker's memory limit for share sessions is reached; retry later"
             raise ApiError(ErrorCode.share_session_limit_reached, reason)
         self._size += size - session.size
-        session.partitions, session.size = partitions, size
+        session.partitions = partitions
+        session.size = size
 
     def return_forgotten(self, session: ShareSession, request: ShareRequest) -> None:
         """Give back the jobs of partitions that the consumer has dropped here because they have another leader now.
@@ -142,7 +145,8 @@ class ShareSessions:
         broker = session.context.broker
         for id, indexes in request.forgotten.items():
             for index in indexes:
-                token, topic = session.tokens.pop((id, index), None), session.topic(id)
+                token = session.tokens.pop((id, index), None)
+                topic = session.topic(id)
                 if token and topic and not broker.leads_all([partition := TopicPartition(topic.name, index)]):
                     broker.queues.return_in_background(_return_earlier(session, partition, token))
 
@@ -172,7 +176,8 @@ async def _return_earlier(session: ShareSession, partition: TopicPartition, toke
 
 
 async def _release(session: ShareSession, outcome: Outcome) -> None:
-    broker, partitions = session.context.broker, None
+    broker = session.context.broker
+    partitions = None
     if not broker.alone:  # the member keeps the jobs that it got from other brokers
         found = [(session.topic(id), indexes) for id, indexes in session.partitions.items()]
         partitions = [TopicPartition(topic.name, index) for topic, indexes in found if topic for index in indexes]

@@ -67,7 +67,8 @@ async def admit(frame: Frame, request: ProduceRequest, context: KafkaContext) ->
     by_producer: dict[ProducerIdentity, list[TopicPartition]] = {}
     for partition, producer in _parts(request):
         by_producer.setdefault(producer, []).append(partition)
-    last_decision, adds = 0, frame.version >= _ADDS_SINCE
+    last_decision = 0
+    adds = frame.version >= _ADDS_SINCE
     try:
         context.access.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, id)
         for producer, partitions in by_producer.items():

@@ -72,7 +72,9 @@ def parse_group(word: bytes) -> str:
 
 def parse_number(word: bytes) -> int | None:
     """A decimal number of at most 19 digits; None for anything else."""
-    return int(word) if word.isdigit() and len(word) <= _OFFSET_DIGITS_MAX else None
+    if word.isdigit() and len(word) <= _OFFSET_DIGITS_MAX:
+        return int(word)
+    return None
 
 
 def parse_offset(word: bytes) -> int:

@@ -169,10 +169,13 @@ def _write(rest: bytes) -> AnnouncedWrite:
 
 def _consume(rest: bytes) -> Consume | ConsumeEdge | ConsumeMany:
     words = split_words(rest, _usage("CONSUME"), ("<topic>", "<offset>"), 1)
-    partition, start = parse_partition(words[0]), parse_start(words[1])
+    partition = parse_partition(words[0])
+    start = parse_start(words[1])
     if len(words) == 3:
         return ConsumeMany(partition, start, parse_count(words[2]))
-    return ConsumeEdge(partition, start) if isinstance(start, Edge) else Consume(partition, [start])
+    if isinstance(start, Edge):
+        return ConsumeEdge(partition, start)
+    return Consume(partition, [start])
 
 
 def _create(rest: bytes) -> CreateTopic:

@@ -180,7 +180,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._heard_at = self._now()
         if self._ending is not _IN_USE:
             return
-        session, in_flight = self._session, self._in_flight
+        session = self._session
+        in_flight = self._in_flight
         freshness = self._security.freshness
         # Inlined, because a client that awaits each answer runs this for every message.
         if not (
@@ -265,7 +266,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
                 return
             if self._output.written > turn_end:
                 break
-            request, self._held = self._held, None
+            request = self._held
+            self._held = None
             if request is None and self._ending is not _Ending.CLOSE:
                 request = self._parser.next_request()
             if request is None:
@@ -375,7 +377,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _unblock(self, task: asyncio.Task[None]) -> None:
         self._task = self._taking = None
-        following, self._following = self._following, None
+        following = self._following
+        self._following = None
         error = None if task.cancelled() else task.exception()
         if error is not None:
             _log.error("a request failed with an unexpected error", exc_info=error)
@@ -556,7 +559,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """The time allowed for the rest of a request, counted from the first check that finds it unfinished."""
         parser = self._parser
         if parser.begun_count != self._begun_count:
-            self._begun_count, self._begun_at = parser.begun_count, now
+            self._begun_count = parser.begun_count
+            self._begun_at = now
         if not parser.awaits_body and parser.pending_size <= COMMAND_LINE_SIZE_MAX:
             return inf  # someone is typing
         return self._config.write_body_timeout_ms / 1000 + parser.pending_size / _UPLOAD_RATE_MIN

@@ -148,21 +148,25 @@ class Gatherer:
                 appending.add_done_callback(partial(self._answer, gathered))
 
     def _take_all(self) -> Iterable[_Gathered]:
-        gathered, self._gathered = self._gathered, {}
+        gathered = self._gathered
+        self._gathered = {}
         self._count_before = self._turns = 0
         return gathered.values()
 
     def _append(self, gathered: Iterable[_Gathered], *, at_once: bool) -> Appending:
-        appends, now_ms = [], self._clock.now_ms()
+        appends = []
+        now_ms = self._clock.now_ms()
         for each in gathered:
             appends.append(append := append_of(each.topic, each.partition, each.payloads, now_ms))
             each.offsets = offsets_of(each.topic, append)
         return self._broker.records.append(appends, at_once=at_once)
 
     def _answer(self, gathered: Iterable[_Gathered], appending: Appending) -> None:
-        counted, results = self._broker.metrics.text["PRODUCE"], iter(appending.result())
+        counted = self._broker.metrics.text["PRODUCE"]
+        results = iter(appending.result())
         for each in gathered:
-            result, count = next(results), len(each.senders)
+            result = next(results)
+            count = len(each.senders)
             if isinstance(result, LogMQError):
                 counted.failed(code_of(result), count)
                 answers = iter([error_line(result)] * count)

@@ -109,7 +109,8 @@ async def describe_group(context: TextContext, request: DescribeGroup) -> bytes:
         lines.append(_member_line(reader))
         lines += [f"READS {partition}\n".encode() for partition in _visible(context, reader.partitions)]
     async for partition in in_turns(sorted(snapshots), TURN_PARTITION_COUNT):
-        offset, bounds = group.offsets[partition].offset, snapshots[partition].bounds
+        offset = group.offsets[partition].offset
+        bounds = snapshots[partition].bounds
         lines.append(f"OFFSET {partition} {offset} {bounds.last_stable_offset} {bounds.lag(offset)}\n".encode())
     return b"".join(lines) + end(len(snapshots))
 
@@ -145,7 +146,8 @@ async def create_topic(context: TextContext, request: CreateTopic) -> bytes:
 
 async def alter_topic(context: TextContext, request: AlterTopic) -> bytes:
     """`OK`, once the change is durable."""
-    count, overrides = request.partition_count, request.overrides
+    count = request.partition_count
+    overrides = request.overrides
     context.access.require_alter(request.topic, adds_partitions=count is not None, changes_settings=bool(overrides))
     await context.broker.topics.alter(request.topic, partition_count=count, overrides=overrides)
     return OK

@@ -118,7 +118,8 @@ class JobGatherer:
         return round
 
     async def _serve(self, kind: _Kind) -> None:
-        round, count = self._rounds[kind], 1
+        round = self._rounds[kind]
+        count = 1
         for _ in range(TURNS_MAX):  # wait for as long as each turn brings more workers
             if count == len(round.workers):
                 break
@@ -135,7 +136,8 @@ class JobGatherer:
 
     async def _finish(self, kind: _Kind, round: _Round) -> list[bytes]:
         """The answer to each worker's DONE."""
-        answers, counted = [OK] * len(round.workers), self._broker.metrics.text[Done.command]
+        answers = [OK] * len(round.workers)
+        counted = self._broker.metrics.text[Done.command]
         counted.count += len(answers)
         parts = [(int(partition), int(token, 16), jobs) for (partition, token), jobs in round.locks.items()]
         while parts:
@@ -146,7 +148,8 @@ class JobGatherer:
                 errors = [known_error(failure)] * len(parts)
             if not any(errors):
                 break
-            refused, parts = [(*part, error) for part, error in zip(parts, errors, strict=True) if error], []
+            refused = [(*part, error) for part, error in zip(parts, errors, strict=True) if error]
+            parts = []
             for partition, token, jobs, error in refused:
                 if len(jobs) > 1:  # the jobs of a lock are refused together, so try them one by one
                     parts += [(partition, token, {offset: number}) for offset, number in jobs.items()]
@@ -161,7 +164,8 @@ class JobGatherer:
             {kind.topic: None}, names[0], len(names), 0, kind.lock_ms, workers=names, wants_values=True
         )
         try:
-            taken, lines = await self._broker.queues.take(kind.group, wanted), []
+            taken = await self._broker.queues.take(kind.group, wanted)
+            lines = []
             for one in taken:
                 lines += lines_of(one)
         except Exception as error:

@@ -74,7 +74,8 @@ class TextOutput:
     def resume(self) -> bool:
         """The client has read enough. Returns whether a task was waiting in `drain`."""
         self.full = False
-        drained, self._drained = self._drained, None
+        drained = self._drained
+        self._drained = None
         if drained is None:
             return False
         if not drained.done():

@@ -123,7 +123,8 @@ class Parser:
             if request is not None:
                 return request
         self._data = b""  # an idle connection must not keep its last chunk
-        self._position, self._last = 0, -1
+        self._position = 0
+        self._last = -1
         if self._pending is not None and len(self._pending) > COMMAND_LINE_SIZE_MAX and self._mode is _LINES:
             refused = self._refuse_pending(len(self._pending))
             if refused is not None:
@@ -140,7 +141,9 @@ class Parser:
     # -- lines -------------------------------------------------------------------------------------------------------
 
     def _next_line(self) -> Request | None:
-        data, position, last = self._data, self._position, self._last
+        data = self._data
+        position = self._position
+        last = self._last
         if position > last:
             self._set_aside()
             return None
@@ -173,7 +176,9 @@ class Parser:
             parsed = parse_line(line)
         except LogMQError as error:
             return Invalid(error.with_traceback(None))  # a traceback would keep the chunk alive
-        return self._begin_body(parsed) if isinstance(parsed, AnnouncedWrite) else parsed
+        if isinstance(parsed, AnnouncedWrite):
+            return self._begin_body(parsed)
+        return parsed
 
     def _set_aside(self) -> None:
         """Keep the unfinished rest of the chunk until more arrives."""
@@ -216,7 +221,8 @@ class Parser:
     # -- bodies ------------------------------------------------------------------------------------------------------
 
     def _begin_body(self, announced: AnnouncedWrite) -> Request | None:
-        error, self._left = announced.target, announced.length
+        error = announced.target
+        self._left = announced.length
         if not isinstance(error, LogMQError):
             limit = self._message_size_max(error.topic)
             if announced.length <= limit:
@@ -250,7 +256,8 @@ class Parser:
             self._mode = _LINES
 
     def _take_body(self) -> Request | None:
-        start, end = self._position, self._position + self._left
+        start = self._position
+        end = self._position + self._left
         after = self._data[end : end + 2]
         if after in {b"", b"\r"}:
             self._set_aside()

@@ -154,7 +154,9 @@ def resolve(broker: BrokerCore, partition: TopicPartition, start: Start) -> int:
     if not isinstance(start, Edge):
         return start
     bounds = broker.records.bounds(partition)
-    return bounds.log_start_offset if start is Edge.EARLIEST else bounds.last_stable_offset
+    if start is Edge.EARLIEST:
+        return bounds.log_start_offset
+    return bounds.last_stable_offset
 
 
 class ConsumeRun:
@@ -187,7 +189,9 @@ class ConsumeRun:
     @property
     def size(self) -> int:
         """A small read for few lines."""
-        return _SMALL_READ_SIZE if len(self._offsets) - self._index <= _FEW else READ_SIZE
+        if len(self._offsets) - self._index <= _FEW:
+            return _SMALL_READ_SIZE
+        return READ_SIZE
 
     @property
     def done(self) -> bool:
@@ -224,7 +228,8 @@ class ConsumeRun:
         self._result = error
 
     def _next_messages(self) -> ChunkMessages | None:
-        result, self._result = self._result, None
+        result = self._result
+        self._result = None
         if isinstance(result, LogMQError):
             raise result
         return result or self._cursor.messages(self.partition, self.offset, self.size)
@@ -254,7 +259,9 @@ def _matching(requested: list[int], i: int, found: list[int], j: int) -> int:
     log cost only a few comparisons each.
     """
     limit = min(len(requested) - i, len(found) - j)
-    count, width, grows = 1, _RUN_MIN, True
+    count = 1
+    width = _RUN_MIN
+    grows = True
     while count < limit and width:
         stop = min(count + width, limit)
         if requested[i + count : i + stop] == found[j + count : j + stop]:
@@ -311,7 +318,9 @@ class MessageReading:
     @property
     def size(self) -> int:
         """A small read for few messages."""
-        return READ_SIZE if self._left is None or self._left > _FEW else _SMALL_READ_SIZE
+        if self._left is None or self._left > _FEW:
+            return READ_SIZE
+        return _SMALL_READ_SIZE
 
     def step(self) -> Progress:
         """See `Reading.step`."""
@@ -374,7 +383,8 @@ class MessageReading:
         return self._answer(found)
 
     def _next_messages(self) -> ChunkMessages | None:
-        result, self._result = self._result, None
+        result = self._result
+        self._result = None
         if isinstance(result, LogMQError):
             raise result
         if result is not None:
@@ -388,7 +398,8 @@ class MessageReading:
         if stop < len(found.offsets):
             self.offset = found.offsets[stop]
         else:
-            self.offset, self._found = found.next_offset, None
+            self.offset = found.next_offset
+            self._found = None
         lines = messages(found.offsets[index:stop], found.payloads(index, stop))
         if self._left is not None:
             self._left -= stop - index

@@ -38,7 +38,8 @@ class ReadingLoop:
 
     def burst(self, reading: Reading) -> ReadingStep | None:
         """Take some steps. Returns what the next one needs; None to continue once the output has drained."""
-        size, bucket = 0, self._session.rates.fetch
+        size = 0
+        bucket = self._session.rates.fetch
         if bucket is not None and bucket.delay() > 0:
             return None
         for _ in range(BURST_STEP_COUNT):

@@ -90,7 +90,9 @@ def _find_end(data: bytes, newline: int, last: int, separator: bytes, reach: int
 
 
 def _without_returns(rests: list[bytes], run: bytes) -> list[bytes]:
-    return [rest.removesuffix(b"\r") for rest in rests] if b"\r" in run else rests
+    if b"\r" in run:
+        return [rest.removesuffix(b"\r") for rest in rests]
+    return rests
 
 
 class _ProduceLines:
@@ -145,10 +147,14 @@ def take_produces(
     `last` is the last newline in `data`. `line_size_max` is called only for long lines and for runs.
     Returns the request (None if the first line does not fit already), the position after it, and the next reach.
     """
-    begin, streak = position, 0
+    begin = position
+    streak = 0
     lines = _ProduceLines(line_size_max)
-    slots, payloads, order = lines.slots, lines.payloads, lines.order
-    find, startswith = data.find, data.startswith
+    slots = lines.slots
+    payloads = lines.payloads
+    order = lines.order
+    find = data.find
+    startswith = data.startswith
     while position <= last and data[position] in b"Pp":
         newline = find(b"\n", position)
         space = find(b" ", position + PRODUCE_SIZE, newline)

@@ -84,7 +84,8 @@ class Worker:
             self._waiting.reschedule(0)
 
     async def _answer(self, request: Take) -> None:
-        broker, bucket = self._context.broker, self._context.session.rates.fetch
+        broker = self._context.broker
+        bucket = self._context.session.rates.fetch
         if bucket is not None and bucket.delay() > 0:
             self._output.flush()
             await bucket.paid(lambda: not self._output.is_open)
@@ -102,7 +103,9 @@ class Worker:
             bucket.spend(len(answer))
 
     async def _take(self, request: Take, wait_ms: int) -> list[Taken]:
-        context, worker, count = self._context, request.worker or self.name, request.count or 1
+        context = self._context
+        worker = request.worker or self.name
+        count = request.count or 1
         wanted = TakeRequest({request.topic: None}, worker, count, wait_ms, request.lock_ms)
         return await take_for(context.broker, context.security, context.session, request.group, wanted)
 
@@ -134,7 +137,9 @@ def lines_of(taken: Taken, *, is_base64: bool = False) -> list[bytes]:
 
 async def change_job(context: TextContext, request: Done | Retry | Reject | Extend | Cancel) -> bytes:
     """`OK`, once the change is durable."""
-    queues, group, topic = context.broker.queues, request.group, request.topic
+    queues = context.broker.queues
+    group = request.group
+    topic = request.topic
     if isinstance(request, Cancel):
         async with opening(context.broker, context.security, context.session, group, topic):
             await queues.cancel(group, topic, [JobId.parse(request.job)])

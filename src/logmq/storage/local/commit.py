@@ -71,6 +71,14 @@ class _LogAppends(Struct):
 _Stored: TypeAlias = tuple[_LogAppends, PlacedAppends]
 
 
+class _RunningSync(Struct, frozen=True):
+    """A sync that `begin_sync` has started."""
+
+    commit: int
+    """The last commit that it covers."""
+    wait: Callable[[], None]
+
+
 class Commits:
     """Turns calls into commits."""
 
@@ -98,8 +106,7 @@ class Commits:
         """Files to sync together with the journal."""
         self._ends: dict[PartitionLog, LogEnd] = {}
         """The ends of logs that have more than readers see."""
-        self._under_way: tuple[int, Callable[[], None]] | None = None
-        """The last commit that the sync started by `begin_sync` covers, and what waits for it."""
+        self._running_sync: _RunningSync | None = None
         self._journal_s = 0.0
         """How long the last sync of the journal took."""
         self._transactions: dict[PartitionLog, LogTransactions] = {}
@@ -120,8 +127,10 @@ class Commits:
         A sync that was started continues meanwhile and has finished afterwards. Durability: none before `sync`.
         Raises: SyncFailed, OSError (not for a full disk), both final.
         """
-        (groups, size), atomic = self._by_log(calls), calls[0].atomic
+        groups, size = self._by_log(calls)
+        atomic = calls[0].atomic  # an atomic call always has a commit of its own
         self._producers_before.clear()
+
         try:
             self._reserve_journal_space(len(groups) + atomic, size)
         except OSError as error:
@@ -129,8 +138,12 @@ class Commits:
             for group in groups:
                 group.fail(refusal)
             return
+
         # Clocks may step back; the timestamps of a log never do, so that they can be searched.
-        self._timestamp_ms = timestamp_ms = max(self._timestamp_ms, self._clock.now_ms())
+        timestamp_ms = max(self._timestamp_ms, self._clock.now_ms())
+        self._timestamp_ms = timestamp_ms
+
+        # The journal names the offsets and positions, so they are assigned before anything is written.
         placed: list[_Stored] = []
         for group in groups:
             if group.idempotent:
@@ -138,18 +151,24 @@ class Commits:
                 if not group.appends:
                     continue
             try:
-                placed.append((group, group.log.place(group.appends, group.size, timestamp_ms, self.leader_epoch)))
+                place = group.log.place(group.appends, group.size, timestamp_ms, self.leader_epoch)
             except OSError as error:
                 self._restore_producers(group.log)
                 group.fail(_as_refusal(error))
+            else:
+                placed.append((group, place))
+
         if atomic and any(map(_is_failure, calls[0].results)):
             self._undo(placed)
         elif placed and self._enter_into_journal(placed, timestamp_ms, atomic=atomic):
             self._write_to_logs(placed, timestamp_ms, atomic=atomic)
+
+        # If one append of an atomic call has failed, none was stored.
         if atomic and (failure := next(filter(_is_failure, calls[0].results), None)) is not None:
             assert len(calls) == 1, "an atomic call has a commit of its own"
             calls[0].results = [failure] * len(calls[0].appends)
-        if self._under_way is not None:  # even if nothing was stored: a repeated batch may be in that commit
+
+        if self._running_sync is not None:  # even if nothing was stored: a repeated batch may be in that commit
             self.wait_for_sync()
 
     def _by_log(self, calls: Sequence[AppendCall]) -> tuple[Collection[_LogAppends], int]:
@@ -181,8 +200,10 @@ class Commits:
 
     def _leave_out_repeated(self, group: _LogAppends, timestamp_ms: int) -> None:
         """Leave out batches that idempotent producers have sent before or out of order, and set their results."""
-        log, places = group.log, group.places
-        group.appends, group.places = [], []
+        log = group.log
+        places = group.places
+        group.appends = []
+        group.places = []
         offset = log.tail.end.offset
         for append, results, index in places:
             batch = append.producer
@@ -239,8 +260,11 @@ class Commits:
         self, failed: Collection[PartitionLog], placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool
     ) -> list[_Stored]:
         """Take back what these logs had no space for, or all of an atomic commit. Returns the rest."""
-        self._make_void([one for one in placed if atomic or one[0].log in failed], timestamp_ms)
-        return [] if atomic else [one for one in placed if one[0].log not in failed]
+        if atomic:
+            self._make_void(placed, timestamp_ms)
+            return []
+        self._make_void([(group, place) for group, place in placed if group.log in failed], timestamp_ms)
+        return [(group, place) for group, place in placed if group.log not in failed]
 
     def _make_void(self, placed: Sequence[_Stored], timestamp_ms: int) -> None:
         """Take back a part of the last commit, of which nobody was told. Raises: OSError, SyncFailed."""
@@ -267,8 +291,10 @@ class Commits:
             offset = end
             frame_count += len(append.starts)
         self.metrics.appends += len(group.appends)
-        plain = group.log.spec.format is _PLAIN
-        self.metrics.records += frame_count if plain else offset - placed.before.offset
+        if group.log.spec.format is _PLAIN:  # its offsets count bytes
+            self.metrics.records += frame_count
+        else:
+            self.metrics.records += offset - placed.before.offset
 
     def _parts(self, placed: Iterable[_Stored]) -> tuple[list[bytes], list[Octets]]:
         """The journal's parts of a commit, and the bytes of those that go inline."""
@@ -276,7 +302,8 @@ class Commits:
         inline: list[Octets] = []
         inline_size = 0
         for group, place in placed:
-            before, size = place.before, place.size
+            before = place.before
+            size = place.size
             crc = 0
             for buffer in place.buffers:
                 crc = crc32c(buffer, crc)
@@ -288,7 +315,8 @@ class Commits:
             else:
                 inline += place.buffers
                 inline_size += size
-            log_id, offset_count = group.log.spec.log_id, place.after.offset - before.offset
+            log_id = group.log.spec.log_id
+            offset_count = place.after.offset - before.offset
             parts.append(
                 encode_part(log_id, before.base_offset, before.position, before.offset, offset_count, size, crc, kind)
             )
@@ -335,7 +363,7 @@ class Commits:
 
     def sync(self) -> None:
         """Make everything written durable and visible: steps 3 and 4. Raises: SyncFailed, which is final."""
-        if self._under_way is not None:
+        if self._running_sync is not None:
             self.wait_for_sync()
         if self._durable < self.journal.commit:
             if self.journal.synced < self.journal.commit:
@@ -353,9 +381,16 @@ class Commits:
         """
         if self.journal.synced < self.journal.commit:
             self._sync_journal()
-        spans, ends, commit, journal_s = self._spans, self._ends, self.journal.commit, self._journal_s
+
+        # The sync takes these over, since the next commit collects its own meanwhile.
+        spans = self._spans
+        ends = self._ends
+        commit = self.journal.commit
+        journal_s = self._journal_s
         transactions = self._transactions
-        self._spans, self._ends, self._transactions = {}, {}, {}
+        self._spans = {}
+        self._ends = {}
+        self._transactions = {}
 
         def sync() -> None:
             try:
@@ -366,14 +401,20 @@ class Commits:
                 raise
             done(None)
 
-        self._under_way = commit, sync if self._executor is None else self._executor.submit(sync).result
+        if self._executor is None:
+            wait = sync  # without a thread, whoever waits does the work
+        else:
+            wait = self._executor.submit(sync).result
+        self._running_sync = _RunningSync(commit, wait)
 
     def wait_for_sync(self) -> None:
         """Wait for the sync that `begin_sync` has started, if any. Raises: SyncFailed, which is final."""
-        if self._under_way is not None:
-            (commit, wait), self._under_way = self._under_way, None
-            wait()
-            self._durable = commit
+        running = self._running_sync
+        if running is None:
+            return
+        self._running_sync = None
+        running.wait()
+        self._durable = running.commit
 
     def _sync_journal(self) -> None:
         began = monotonic()

@@ -112,7 +112,8 @@ class Committer:
     # -- on the loop -------------------------------------------------------------------------------------------------
 
     def _hand_over(self) -> None:
-        items, self._waiting = self._waiting, []
+        items = self._waiting
+        self._waiting = []
         if not items:
             return
         if self._ended:
@@ -158,7 +159,8 @@ class Committer:
         self._ended = True
         while not self._queue.empty():
             items += self._queue.get() or []
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         self._owner.failed(error, items + waiting)
 
     # -- on the thread -----------------------------------------------------------------------------------------------
@@ -200,7 +202,8 @@ class Committer:
             alone = isinstance(item, CommitThreadJob) or item.atomic
             if calls and (alone or size >= COMMIT_SIZE_MAX):
                 self._commit_and_notify(calls, size)
-                calls, size = [], 0
+                calls = []
+                size = 0
             if isinstance(item, CommitThreadJob):
                 self._commits.wait_for_sync()
                 self._do(item)
@@ -209,7 +212,8 @@ class Committer:
                 size += item.size
                 if alone:
                     self._commit_and_notify(calls, size)
-                    calls, size = [], 0
+                    calls = []
+                    size = 0
         if calls:
             self._commit_and_notify(calls, size)
 

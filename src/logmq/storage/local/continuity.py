@@ -66,7 +66,8 @@ class Continuity:
         `found` are the topics that only their logs knew. Durability: the epoch is stored, unless the disk is full.
         Raises: Unavailable, SyncFailed, OSError.
         """
-        entries, topics = await self._meta.entries(ENTRY_KIND), await self._meta.topics()
+        entries = await self._meta.entries(ENTRY_KIND)
+        topics = await self._meta.topics()
         last = decode_current(entries)
         history = msgspec.json.decode(entries[HISTORY], type=_History) if HISTORY in entries else None
         reason = self._reason_for_loss(history, topics) if had_meta else f"{META} was missing"

@@ -35,7 +35,9 @@ def read(files: Files, boot: str | None) -> int | None:
         return None
     noted, _, check = text.rstrip("\n").rpartition(" ")
     noted_boot, _, ahead_ms = noted.partition(" ")
-    return int(ahead_ms) if noted_boot == boot and check == _check(noted) else None
+    if noted_boot == boot and check == _check(noted):
+        return int(ahead_ms)
+    return None
 
 
 def write(files: Files, boot: str | None, ahead_ms: int) -> None:

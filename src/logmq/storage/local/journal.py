@@ -263,7 +263,8 @@ def erase(journal_file: JournalFile, *, keeps_header: bool = False) -> None:
                 file.sync()
                 written = 0
     file.sync()
-    journal_file.last_commit, journal_file.is_marked = 0, False
+    journal_file.last_commit = 0
+    journal_file.is_marked = False
 
 
 _NO_FILE = JournalFile(0, None, 0)  # type: ignore[arg-type]  # it has no space, so nothing is ever written to it
@@ -291,7 +292,8 @@ class Journal:
         self.begin_later: Callable[[], None] | None = None
         """Set while the files of the last process must stay as they are, for lack of space for a checkpoint. To be
         called after one."""
-        self._active, self._position = _NO_FILE, 0
+        self._active = _NO_FILE
+        self._position = 0
 
     def begin(self) -> None:
         """Begin the first free file. Allowed only if a durable checkpoint covers all commits.
@@ -310,7 +312,9 @@ class Journal:
         return salt
 
     def _use(self, file: JournalFile, salt: int) -> None:
-        self._active, self._salt, self._position = file, salt, HEADER_SIZE
+        self._active = file
+        self._salt = salt
+        self._position = HEADER_SIZE
 
     def has_space(self, part_count: int, data_size: int) -> bool:
         """Whether a record of this size fits in the file in use, and after it one that makes each of its parts void."""
@@ -325,7 +329,9 @@ class Journal:
         `durable` is the last commit of which everything is durable, by default the last one that `sync` has covered.
         There must be space for the record. Raises: OSError, after which it does not count.
         """
-        active, commit, data_size = self._active, self.commit + 1, sum(map(len, data))
+        active = self._active
+        commit = self.commit + 1
+        data_size = sum(map(len, data))
         synced = self.synced if durable is None else durable
         head = encode_record(self._salt, commit, synced, timestamp_ms, parts, data_size)
         end = self._position + len(head) + data_size
@@ -353,7 +359,8 @@ class Journal:
         if not self.free:
             return False
         self.sync()
-        full, salt = self._active, self._write_header(self.free[0])
+        full = self._active
+        salt = self._write_header(self.free[0])
         # At every moment each file is in one of the lists or in use, or another thread could give its number away.
         self.retired.append(full)
         self._use(self.free[0], salt)

@@ -244,7 +244,8 @@ class LocalMaintenance:
         journal = self._journal
         if journal.free or journal.begin_later is not None or journal.file_count >= JOURNAL_FILE_COUNT_MAX:
             return
-        number, size = journal.next_number, self._config.journal_file_size_bytes
+        number = journal.next_number
+        size = self._config.journal_file_size_bytes
         if self._files.free_size() < 2 * size:
             return  # what is left is for messages: the file in use can be restarted after a checkpoint
         create = partial(create_journal_file, is_temporary=self._config.sync.is_temporary)

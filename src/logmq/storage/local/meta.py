@@ -195,7 +195,9 @@ class SqliteMeta:
         settings = topic_settings(self._config, values)
         topic = TopicMetadata(name, Format(format), tuple([log_id for (log_id,) in ids]), values, settings, created_ms)
         facts = self._database.execute("SELECT value FROM facts WHERE name = ?", (_facts_key(topic),)).fetchone()
-        return topic if facts is None else topic.with_format_facts(json.loads(facts[0]))
+        if facts is None:
+            return topic
+        return topic.with_format_facts(json.loads(facts[0]))
 
     def _store_facts(self, topic: TopicMetadata) -> TopicMetadata:
         self._database.execute("DELETE FROM facts WHERE name = ?", (_facts_key(topic),))

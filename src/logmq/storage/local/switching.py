@@ -85,7 +85,8 @@ class Switch:
         """Step 1. Returns whether there are records. Raises: RetriableError."""
         self._commits.sync()
         for copy in self._copies:
-            old, new = self._logs[copy.original], self._logs[copy.partition]
+            old = self._logs[copy.original]
+            new = self._logs[copy.partition]
             if new.tail.offset != old.tail.offset:
                 raise Throttled(f"the copy of {copy.original} ends at {new.tail.offset}, not at {old.tail.offset}")
             if new.log_start_offset < old.log_start_offset:  # retention does not wait at the gate

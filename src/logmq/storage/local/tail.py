@@ -53,20 +53,27 @@ class Tail:
     ) -> None:
         """Move over `data`, whose records start at these relative positions and offsets."""
         end = self.end
-        since, crc, rest = end.since, end.crc, data
+        since = end.since
+        crc = end.crc
+        rest = data
         position = end.position + len(data)
         if position - since >= INDEX_INTERVAL:
             done = self._add_boundaries(data, starts, offsets, offset_count, timestamp_ms)
             if done:
-                since, crc, rest = end.position + done, 0, memoryview(data)[done:]
+                since = end.position + done
+                crc = 0
+                rest = memoryview(data)[done:]
         self.end = LogEnd(end.base_offset, end.offset + offset_count, position, since, crc32c(rest, crc))
 
     def _add_boundaries(
         self, data: Octets, starts: Sequence[int], offsets: Sequence[int], offset_count: int, timestamp_ms: int
     ) -> int:
         """Add all boundaries that fall into `data`; returns the relative position of the last one, 0 for none."""
-        end, view = self.end, memoryview(data)
-        done, since, crc = 0, end.since, end.crc
+        end = self.end
+        view = memoryview(data)
+        done = 0
+        since = end.since
+        crc = end.crc
         while True:
             number = bisect_left(starts, since + INDEX_INTERVAL - end.position)
             inside = number < len(starts)
@@ -75,7 +82,9 @@ class Tail:
                 return done
             offset = end.offset + (offsets[number] if inside else offset_count)
             self.index.append(IndexEntry(offset, end.position + stop, timestamp_ms, crc32c(view[done:stop], crc)))
-            done, since, crc = stop, end.position + stop, 0
+            done = stop
+            since = end.position + stop
+            crc = 0
 
     def close(self, timestamp_ms: int) -> None:
         """Add a boundary here, so that the index covers everything."""

@@ -61,7 +61,8 @@ async def handle_frame(frame: Frame, context: KafkaContext) -> list[bytes]:
         answers = await _Exchange(frame.key, request, session, context).run()
     except LogMQError as error:
         return pack_response(frame, _failure(error, frame.key, context), 0, {})
-    lock_ms, bucket = context.broker.queues.settings_of(request.group).lock_ms, context.session.rates.fetch
+    lock_ms = context.broker.queues.settings_of(request.group).lock_ms
+    bucket = context.session.rates.fetch
     throttle_time_ms = bucket.delay_ms() if bucket is not None and frame.key == SHARE_FETCH else 0
     return pack_response(frame, None, lock_ms, answers, throttle_time_ms)
 
@@ -120,7 +121,8 @@ class _Exchange:
 
     async def run(self) -> Answers:
         """Do what the request asks for. Raises: GroupNotAuthorized if that right is revoked during the wait."""
-        broker, request = self._context.broker, self._request
+        broker = self._context.broker
+        request = self._request
         if not broker.alone:
             await self._learn_of_queues()
         if request.has_acks:
@@ -141,7 +143,9 @@ class _Exchange:
 
     def _topic(self, id: bytes) -> TopicMetadata:
         """A topic for which the group has a queue. Raises: UnknownTopicId, NotAuthorized, UnknownQueue."""
-        broker, access, group = self._context.broker, self._context.access, self._session.group
+        broker = self._context.broker
+        access = self._context.access
+        group = self._session.group
         topic = self._session.topic(id)
         if topic is None:
             raise UnknownTopicId(id)
@@ -186,7 +190,8 @@ class _Exchange:
                 answer.ack_failure = self._failure(refusal)
 
     async def _apply(self, acks: list[Ack]) -> Sequence[LogMQError | None]:
-        session, queues = self._session, self._context.broker.queues
+        session = self._session
+        queues = self._context.broker.queues
         try:
             return await queues.acknowledge(session.group, session.member, list(map(session.for_queue, acks)))
         except LogMQError as error:
@@ -234,13 +239,15 @@ class _Exchange:
             except LogMQError as error:
                 self._fail(id, indexes, error)
                 continue
-            valid, count = indexes, topic.partition_count
+            valid = indexes
+            count = topic.partition_count
             if indexes[0] < 0 or indexes[-1] >= count:
                 valid = [index for index in indexes if 0 <= index < count]
                 for index in sorted({*indexes}.difference(valid)):
                     self._fail(id, [index], UnknownPartition(topic.name, index, count))
             if valid:
-                wanted[topic.name], ids[topic.name] = valid, id
+                wanted[topic.name] = valid
+                ids[topic.name] = id
         return wanted, ids
 
     def _fail(self, id: bytes, indexes: Iterable[int], error: LogMQError) -> None:
@@ -250,10 +257,13 @@ class _Exchange:
 
     async def _take(self, wanted: dict[str, list[int] | None]) -> list[Taken]:
         """Raises: NotAuthorized if a right was revoked during the wait, and as `Queues.take`."""
-        request, session, context = self._request, self._session, self._context
+        request = self._request
+        session = self._session
+        context = self._context
         bucket = context.session.rates.fetch
         size_max = min(request.size_max, JOBS_TAKEN_SIZE, JOBS_TAKEN_SIZE if bucket is None else int(bucket.rate))
-        count_max, wait_ms = min(request.count_max, JOBS_TAKEN_MAX), min(max(0, request.wait_ms), JOB_LOCK_MAX_MS)
+        count_max = min(request.count_max, JOBS_TAKEN_MAX)
+        wait_ms = min(max(0, request.wait_ms), JOB_LOCK_MAX_MS)
         take = TakeRequest(wanted, session.member, count_max, wait_ms, size_max=max(1, size_max), is_kafka=True)
         taken = await take_for(context.broker, context.security, context.session, session.group, take)
         if taken and not session.is_open:  # closed on another connection

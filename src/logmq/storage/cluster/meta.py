@@ -309,7 +309,7 @@ class ClusterMeta:
             stored = await self._persist(lambda: self._keys.get(f"{TOPICS}{name}"))
             if stored is None or not json.loads(stored.value).get("dropping"):
                 await self.refresh()
-                await self._save()  # or the name could be taken again after a recovery
+                await self._save()  # or a recovery would find the drop unfinished, and the name still in use
                 return
             await asyncio.sleep(_DROP_POLL_S)
         raise Unavailable(f"{name!r} is dropped; the records of partitions without a leader will be deleted later")

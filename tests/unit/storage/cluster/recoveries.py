@@ -15,7 +15,6 @@ from logmq.config import Config
 from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.cluster import restoring
-from logmq.storage.cluster.formats import BROKERS
 
 T = [TopicPartition("t", index) for index in range(3)]
 
@@ -36,7 +35,7 @@ def empty_etcd(world: World, identity: str = "1") -> World:
 def snapshot(world: World, identity: str = "0") -> World:
     """A copy of etcd beside the same object store. By default it cannot be told from the original."""
     end_s = asyncio.get_running_loop().time() + 6
-    leases = {key: end_s for key in world.values if key.startswith(BROKERS)}
+    leases = dict.fromkeys(world.leases, end_s)
     return replace(world, identity=identity * 16, values=dict(world.values), leases=leases, watchers=[])
 
 

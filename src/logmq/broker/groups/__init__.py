@@ -11,6 +11,7 @@ consumer/        the type for KIP-848
 share/           the type for groups that work on queues (KIP-932)
 group_queues.py  what groups need from the queues
 offsets.py       the table of committed offsets and members; pending.py has those of undecided transactions
+unused.py        for how long groups have been unused, across restarts
 admin.py         the administration of groups across all brokers; reports.py has its results
 subscription.py  the topics in the metadata that a member joins with
 refusal.py       the reasons why a group refuses a request; caller.py has the sender of one

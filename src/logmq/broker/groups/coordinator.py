@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from logmq.broker.groups.classic.group import GroupState
@@ -26,6 +27,7 @@ from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.groups.share.group import ShareGroup
 from logmq.broker.groups.share.groups import ShareGroups
 from logmq.broker.groups.subscription import CONSUMER
+from logmq.broker.groups.unused import uptime_rows
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
@@ -43,6 +45,8 @@ Type = TypeVar("Type", bound=GroupType[Any])
 
 _EXPIRY_TURN_GROUP_COUNT = 500
 """Groups whose offsets are checked in one go, in some 2 ms, before clients get their turn."""
+_UPTIME_INTERVAL_MS = 3_600_000
+"""How often the uptime is stored while there are unused groups. A restart delays their expiry by at most this long."""
 
 
 class GroupCoordinator:
@@ -73,6 +77,7 @@ class GroupCoordinator:
         self._clock = clock
         self._types = {kind.name: kind(self) for kind in GROUP_TYPES}
         self.started_ms = self.now_ms()
+        self._earlier_uptime_ms = offsets.unused.uptime_ms
         self._expiry_timer: asyncio.TimerHandle | None = None
         self._expiring: asyncio.Task[None] | None = None
 
@@ -303,19 +308,32 @@ class GroupCoordinator:
     async def expire(self) -> None:
         """Delete expired offsets, except for topics that a group reads; and groups without members and offsets.
 
-        Retention counts from the commit, the departure of the last member or the start of the broker, whichever is
-        latest, so that a group whose members return after a restart keeps its offsets (KIP-211).
+        Retention counts from the commit or the departure of the last member, whichever is later (KIP-211). It counts
+        only while a broker runs, so that a group whose members return after an outage keeps its offsets.
         """
         for name in self.names().difference(self.offsets.groups()):
             self._drop_if_idle(name)
         retention_ms = self.config.offsets_retention_ms
         if retention_ms is None or self.offsets.gaps:  # an offset may only look old
             return
-        async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT):
-            try:
+        with suppress(LogMQError):  # the next round tries again
+            await self._store_uptime()
+            async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT):
                 await self._expire_offsets(name, retention_ms)
-            except LogMQError:
-                return  # the next round tries again
+
+    async def _store_uptime(self) -> None:
+        """Let later coordinators know for how long groups have been unused."""
+        unused = self.offsets.unused
+        uptime_ms = self._earlier_uptime_ms + self.now_ms() - self.started_ms
+        if uptime_ms < unused.uptime_ms + _UPTIME_INTERVAL_MS:
+            return
+        names = [
+            name
+            async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT)
+            if name not in unused.since_ms and not any(kind.has_members(name) for kind in self._types.values())
+        ]
+        if names or unused.since_ms:
+            await self.offsets.write(uptime_rows(uptime_ms, names))
 
     async def _expire_offsets(self, name: str, retention_ms: int) -> None:
         if self.offsets.is_writing(name):
@@ -325,7 +343,11 @@ class GroupCoordinator:
         if kind is not None and group is not None and not kind.knows_subscriptions(group):
             return
         # By the monotonic clock: a machine that keeps no time while it is off sets the other one after the start.
-        if self.now_ms() - max(self.started_ms, 0 if kind is None else kind.emptied_ms(name)) < retention_ms:
+        if kind is None:
+            unused_ms = max(self.now_ms() - self.started_ms, self.offsets.unused.duration_ms(name))
+        else:
+            unused_ms = self.now_ms() - max(self.started_ms, kind.emptied_ms(name))
+        if unused_ms < retention_ms:
             return
         latest_ms = self._clock.now_ms() - retention_ms
         expired = {one for one, offset in self.offsets.of_group(name).items() if offset.committed_ms <= latest_ms}

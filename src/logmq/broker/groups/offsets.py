@@ -17,6 +17,8 @@ The number of the decision is stored with them, as the deletion of an offset tha
 ignore:
 
     {"group": "", "producer_id": 7, "topic": "", "partition": 0, "offset": null, "decision": 4711}
+
+The rows of unused.py have the same form, with "uptime_ms" and "unused" instead of "decision".
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from msgspec import structs
 
 from logmq.broker.groups.entries import NO_LEADER_EPOCH, OffsetEntry, StoredOffset, undecided
 from logmq.broker.groups.pending import PendingOffsets
+from logmq.broker.groups.unused import UnusedGroups, Uptime
 from logmq.broker.tables.table import Table
 from logmq.errors import InvalidGroupName, OffsetsLost
 from logmq.limits import GROUP_NAME_SIZE_MAX
@@ -56,7 +59,7 @@ class Decision(NamedTuple):
     number: int
 
 
-OffsetsRow = OffsetEntry | StoredMembers | Decision
+OffsetsRow = OffsetEntry | StoredMembers | Decision | Uptime
 
 
 class CommittedOffsets(Table[OffsetsRow]):
@@ -71,9 +74,10 @@ class CommittedOffsets(Table[OffsetsRow]):
         """Only groups that have offsets."""
         self._memberships: dict[str, bytes] = {}
         """The stored rows of groups that have members."""
+        self.unused = UnusedGroups()
         self._count = 0
         self._size = 0
-        """The size of all metadata and memberships in bytes."""
+        """The size of all memberships, and of the group name and metadata of each offset, in bytes."""
         self._pending = PendingOffsets()
         self._certain: set[tuple[str, TopicPartition]] = set()
         """The groups and partitions with a row after the last gap."""
@@ -238,14 +242,19 @@ class CommittedOffsets(Table[OffsetsRow]):
         """The row as JSON."""
         if isinstance(row, OffsetEntry):
             return _encode(row)
+        nothing = '"topic":"","partition":0,"offset":null'
+        if isinstance(row, Uptime):
+            facts = f'"uptime_ms":{row.ms},"unused":{_json(row.groups)}'
+            return f'{{"group":"","producer_id":-1,{nothing},{facts}}}'.encode()
         if isinstance(row, Decision):
-            nothing = '"topic":"","partition":0,"offset":null'
             return f'{{"group":"","producer_id":{row.producer_id},{nothing},"decision":{row.number}}}'.encode()
         return row.line or f'{{"group":{quoted(row.group)},"membership":null}}'.encode()
 
     def decode(self, data: bytes) -> OffsetsRow:
         """The opposite of `encode`."""
         fields = json.loads(data)
+        if "uptime_ms" in fields:
+            return Uptime(fields["uptime_ms"], fields["unused"])
         if "membership" in fields:
             is_valid = fields["membership"] is not None and fields.get("since", 0) == self._since
             return StoredMembers(fields["group"], data if is_valid else None)
@@ -253,6 +262,8 @@ class CommittedOffsets(Table[OffsetsRow]):
 
     def key(self, row: OffsetsRow) -> str | int:
         """The name of its group, or the id of its producer."""
+        if isinstance(row, Uptime):
+            return ""
         return row.producer_id if isinstance(row, Decision) else row.group
 
     def apply(self, row: OffsetsRow) -> None:
@@ -263,6 +274,10 @@ class CommittedOffsets(Table[OffsetsRow]):
                 self._certain.add((row.group, row.partition))
         elif isinstance(row, Decision):
             self._pending.decide(*row)
+        elif isinstance(row, Uptime):
+            # A group may have been deleted or joined while the row was on its way.
+            groups = [name for name in row.groups if name in self._groups and name not in self._memberships]
+            self.unused.apply(Uptime(row.ms, groups))
         else:
             self._set_membership(*row)
 
@@ -271,6 +286,7 @@ class CommittedOffsets(Table[OffsetsRow]):
         self._certain.clear()
         for group in list(self._memberships):
             self._set_membership(group, None)
+        self.unused.since_ms.clear()  # any group may have been used
 
     def snapshot(self) -> Iterator[OffsetsRow]:
         """All rows. Between two of them, `correct` may be called."""
@@ -280,12 +296,14 @@ class CommittedOffsets(Table[OffsetsRow]):
         yield from starmap(StoredMembers, self._memberships.items())
         yield from self._pending.entries()
         yield from starmap(Decision, self._pending.decisions.items())
+        yield from self.unused.snapshot()  # last, since any other row of a group counts as a use
 
     def snapshot_size(self) -> int:
         """An estimate in bytes."""
         return _RECORD_SIZE_TYPICAL * (self._count + len(self._pending.decisions)) + self._size
 
     def _set(self, entry: OffsetEntry) -> None:
+        self.unused.discard(entry.group)
         if entry.producer_id is not None and entry.partition is not None:
             self._pending.set(entry.group, entry.producer_id, entry.partition, entry.committed)
             return
@@ -295,17 +313,18 @@ class CommittedOffsets(Table[OffsetsRow]):
             old = offsets.pop(partition, None)
             if old is not None:
                 self._count -= 1
-                self._size -= len(old.metadata)
+                self._size -= len(entry.group) + len(old.metadata)
         if entry.partition is not None and entry.committed is not None:
             offsets[entry.partition] = entry.committed
             self._count += 1
-            self._size += len(entry.committed.metadata)
+            self._size += len(entry.group) + len(entry.committed.metadata)
         if not offsets:
             del self._groups[entry.group]
         if entry.partition is None:
             self._set_membership(entry.group, None)
 
     def _set_membership(self, group: str, payload: bytes | None) -> None:
+        self.unused.discard(group)
         self._size -= len(self._memberships.pop(group, b""))
         if payload is not None:
             self._memberships[group] = payload

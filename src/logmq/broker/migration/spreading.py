@@ -25,7 +25,7 @@ KeyOf = Callable[[bytes], str | None]
 
 
 def _group_of(row: bytes) -> str | None:
-    """The decision on a transaction has an empty group, and the snapshot of an empty table has none."""
+    """Decisions and uptimes have an empty group, and the snapshot of an empty table has none."""
     return json.loads(row).get("group") or None
 
 

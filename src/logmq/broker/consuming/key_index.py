@@ -20,6 +20,7 @@ from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import KEY_INDEXES_SIZE_MAX, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.compaction.latest_keys import LatestKeys
+from logmq.turns import in_turns
 
 _ROUNDS_MAX = 3
 """While records are read, compaction may remove one in favour of a record that has just arrived. So an update goes on
@@ -29,7 +30,10 @@ _IDLE_S = 60.0
 """An index that was not used for so long gives way if memory is needed."""
 
 _REBUILD_S = 600.0
-"""An index keeps the keys that were deleted. While memory is full, it is built again so often, which forgets them."""
+"""An index keeps the keys that compaction has removed. While memory is full, it is built again so often."""
+
+_PRUNE_COUNT_MIN = 10_000
+"""An index with fewer keys is not searched for expired ones."""
 
 
 class KeyIndex:
@@ -41,6 +45,11 @@ class KeyIndex:
         self._offsets = LatestKeys(0)
         self._ends: dict[int, int] = {}
         """For each partition, the offset up to which its records were added."""
+        self._starts: dict[int, int] = {}
+        """For each partition, its start at the last update."""
+        self._pruned_offset = 0
+        self._pruned_count = 0
+        """The number of keys after those before `_pruned_offset` were removed."""
         self._unreadable: dict[int, range] = {}
         """For each partition, the offsets from the first to the last one that could not be read."""
         self._locks: dict[int, asyncio.Lock] = {}
@@ -63,6 +72,8 @@ class KeyIndex:
         The bounds of the partition must be up to date. If it is cancelled, the next call continues the work.
         Raises: UnknownTopic, UnknownPartition, NotLeader, Unavailable.
         """
+        self._starts[partition.index] = self._logs.records.bounds(partition).log_start_offset
+        await self._prune()
         async with self._locks.setdefault(partition.index, asyncio.Lock()):
             for _ in range(_ROUNDS_MAX):
                 end = self._logs.records.bounds(partition).last_stable_offset
@@ -70,6 +81,21 @@ class KeyIndex:
                     break
         uncovered = [range(self._ends.get(partition.index, 0), end), self._unreadable.get(partition.index)]
         return [offsets for offsets in uncovered if offsets]
+
+    async def _prune(self) -> None:
+        """Forget the keys that retention has removed, such as those of results, whenever the index has doubled."""
+        if self._offsets.count < max(_PRUNE_COUNT_MIN, 2 * self._pruned_count):
+            return
+        # An entry does not name its partition, so only the lowest start is safe.
+        offset = min(self._starts.values())
+        if offset > self._pruned_offset:
+            self._pruned_offset = offset
+            self._pruned_count = self._offsets.count
+            partition_count = len(self._starts)
+            async for _ in in_turns(self._offsets.forget_before(offset)):
+                if len(self._starts) > partition_count:
+                    break  # another lookup is adding a partition, which may start earlier
+            self._pruned_count = self._offsets.count
 
     async def _add_until(self, partition: TopicPartition, end: int) -> bool:
         """False if memory is full."""

@@ -11,6 +11,7 @@ A dictionary would take ten times as much memory, a cryptographic digest twice a
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 
 from logmq.checksum import crc32c
 
@@ -63,6 +64,16 @@ class LatestKeys:
         if position < 0:
             return None
         return self._first_offset + int.from_bytes(table[position + _DIGEST_SIZE : position + _ENTRY_SIZE], "little")
+
+    def forget_before(self, offset: int) -> Iterator[None]:
+        """Remove the keys with lower offsets, in many short steps between which the map may be used."""
+        lowest = offset - self._first_offset
+        for table in filter(None, self._tables):
+            for end in range(len(table), 0, -_ENTRY_SIZE):
+                if int.from_bytes(table[end - _OFFSET_SIZE : end], "little") < lowest:
+                    del table[end - _ENTRY_SIZE : end]
+                    self.count -= 1
+            yield
 
     def __contains__(self, key: bytes) -> bool:
         return self.get(key) is not None

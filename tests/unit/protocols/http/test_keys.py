@@ -125,6 +125,18 @@ async def test_a_scan_steps_back_to_the_first_record(http: HttpStage, reads: Rea
     assert recent_size < reads.size / 6
 
 
+async def test_forgetting_expired_keys_keeps_the_others(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also those with low offsets, in a partition that starts earlier than another."""
+    monkeypatch.setattr(key_index, "_PRUNE_COUNT_MIN", 1)
+    await create(http, "compact,delete", 2)
+    await put(http, KEYS, "value", lambda key: KEYS.index(key) // 10)
+    await get(http, "first")
+    await http.broker.led.trim(TopicPartition("t", 0), 8)
+    await http.broker.led.trim(TopicPartition("t", 1), 3)
+    assert [key for key in KEYS if await get(http, key) == "value"] == KEYS[8:10] + KEYS[13:]
+    assert http.broker.key_indexes.of(http.broker.topics.get("t"))._offsets.count == 14
+
+
 async def test_a_lookup_in_a_table_reads_one_batch(http: HttpStage, reads: Reads) -> None:
     """After the first lookup, neither an old key nor a missing one costs more in a larger table."""
     await create(http)

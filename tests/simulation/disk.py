@@ -248,6 +248,10 @@ class SimulatedDisk:
         with self.lock:
             self.names_due = True
 
+    def names(self) -> set[str]:
+        """All visible names."""
+        return set(self.sizes())
+
     def sizes(self) -> dict[str, int]:
         """All visible names with their visible sizes."""
         with self.lock:

@@ -29,7 +29,7 @@ BUGS = {
     "a compacted segment is taken for the stored one":
         (shipping, "_continues", "    return stored.end", "    return True or stored.end", 3),
     "an index that recovery has rebuilt is not uploaded":
-        (shipping.Shipper, "_inherit", " and crc == stored.entries_crc", "", 7),
+        (shipping.Shipper, "_inherit", " and _index_crc(segment, entry_count) == stored.entries_crc", "", 7),
     "index entries that got other times are not uploaded again":
         (shipping.Shipper, "_find_work", "copy.index_changes != log.index_changes", "False", 0),
     "index entries are compared by a checksum that is the same for all":

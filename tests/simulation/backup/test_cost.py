@@ -114,6 +114,38 @@ async def test_the_old_copy_is_deleted_after_everything_was_uploaded_again(site)
     assert sum(data.count(b"the message") for data in site.bucket.objects.values()) == 1
 
 
+async def test_small_packs_are_merged_without_listing_all_packs(site, monkeypatch):
+    await site.wait(HOUR_MS)
+    listed = []
+    names = site.bucket.names
+    monkeypatch.setattr(site.bucket, "names", lambda prefix: listed.append(prefix) or names(prefix))
+    for _ in range(7):
+        await site.ship("t", b"x")
+        await site.wait(HOUR_MS)
+    assert ("packs/" in listed, len(site.bucket.under("packs/"))) == (False, 1)
+
+
+@pytest.mark.parametrize("note", ["intact", "of an earlier version", "made without a late pack"])
+async def test_a_sweep_erases_records_from_packs_that_the_last_one_kept(site, note):
+    await site.ship("gone", b"personal data" * 200)
+    (name,) = site.bucket.under("packs/")
+    pack = site.bucket.objects[name]
+    await site.ship("kept", b"other data" * 250)
+    if note == "made without a late pack":
+        del site.bucket.objects[name]
+    await site.wait(HOUR_MS)
+    site.bucket.objects[name] = pack
+    (swept,) = site.bucket.under("swept/")
+    if note == "of an earlier version":
+        site.bucket.objects[swept] = b"LogMQ"
+
+    await site.join()
+    await site.host.topics.drop("gone")
+    await site.wait(52 * HOUR_MS)
+    assert not any(b"personal data" in data for data in site.bucket.objects.values())
+    assert await (await site.restore())[0].state() == await site.host.state()
+
+
 async def test_an_upload_does_not_repeat_unchanged_producers_and_aborts(site):
     (partition,) = (await site.host.topics.create("t", format=Format.BATCH)).partitions()
 

@@ -131,11 +131,12 @@ async def _check_shared_files(meta: SqliteMeta, directory: Directory) -> None:
 
 async def _find_topics(meta: SqliteMeta, directory: Directory, config: Config, now_ms: int) -> list[TopicMetadata]:
     """See `find_topics`. A new directory has no logs to look at."""
-    if not any(map(parse_segment, directory.sizes())):
+    names = directory.names()
+    if not any(map(parse_segment, names)):
         return []
     from logmq.storage.local.recovery.found_topics import find_topics  # noqa: PLC0415
 
-    if any("~" in name for name in directory.sizes()):
+    if any("~" in name for name in names):
         from logmq.storage.local.recovery.copies import resolve_unknown_copies  # noqa: PLC0415
 
         resolve_unknown_copies(directory, [*await meta.topics(), *await meta.dropping()])

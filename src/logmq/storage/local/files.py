@@ -104,6 +104,10 @@ class Files(Protocol):
         """As `sync_names`, but only when a file is next synced: before `File.sync` returns, whichever file it is."""
         ...
 
+    def names(self) -> set[str]:
+        """All file names. Unlike `sizes`, it makes no system call for each file."""
+        ...
+
     def sizes(self) -> dict[str, int]:
         """All file names with their sizes."""
         ...
@@ -356,6 +360,11 @@ class Directory:
         if not self.is_temporary:
             _sync_directory(self._fd, str(self.path))
         self._names_lost = self.names_due = False
+
+    def names(self) -> set[str]:
+        """The names of all regular files."""
+        with os.scandir(self._fd) as entries:
+            return {entry.name for entry in entries if entry.is_file()}
 
     def sizes(self) -> dict[str, int]:
         """All regular files with their sizes."""

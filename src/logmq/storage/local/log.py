@@ -211,6 +211,11 @@ class PartitionLog:
         tail.skip(_NO_RECORD, IndexEntry(offset, tail.position + len(_NO_RECORD), self.last_append_ms, 0))
         self.roll()
 
+    def has_segment(self, segment: Segment) -> bool:
+        """Whether a segment has been neither deleted nor replaced. Safe in any thread."""
+        segments = self.segments
+        return segments[bisect_right(segments, segment.base_offset, key=_base_offset) - 1] is segment
+
     def segments_before(self, offset: int) -> tuple[Segment, ...]:
         """The segments that hold nothing from `offset` on."""
         return self.segments[: max(0, bisect_right(self.segments, offset, key=_base_offset) - 1)]

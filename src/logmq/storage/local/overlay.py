@@ -117,6 +117,10 @@ class Overlay:
     def sync_names_later(self) -> None:
         """Does nothing."""
 
+    def names(self) -> set[str]:
+        """See `Files.names`."""
+        return set(self._names)
+
     def sizes(self) -> dict[str, int]:
         """See `Files.sizes`."""
         below = self._below.sizes()

@@ -168,7 +168,7 @@ class Retention:
 
     def _move_segment(self, log: PartitionLog, segment: Segment, change_ms: int) -> None:
         """Raises: IndexDamaged, OSError."""
-        if self._logs.get(log.spec.partition) is not log or segment not in log.segments:
+        if self._logs.get(log.spec.partition) is not log or not log.has_segment(segment):
             return  # deleted or converted in the meantime, so its file names may belong to another log
         now_ms = self._clock.now_ms()
         if segment is log.segments[-1]:

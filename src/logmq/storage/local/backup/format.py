@@ -9,15 +9,15 @@ can move from one object to another without any point being rewritten.
     recent/<g>-<n>                         the changes from point n-2 to n, and the new bytes if there are few
     history/<g>-<first n>-<last n>         the changes of many points, merged from recent/
     packs/<g>-<number>-<size>              bytes only
-    swept/<g>-<deletions>-<time ms>        what the last sweep has removed, and when (tidying.py)
+    swept/<g>-<deletions>-<time ms>        when the last sweep was, and the streams that it left (tidying.py)
 
-States, changes and packs have the same layout, with little-endian numbers:
+States, changes, packs and the notes of sweeps have the same layout, with little-endian numbers:
 
     magic "LMQBACKP" | version u32 | header size u32 | crc32c u32 of the 16 bytes before and of the header
     header   `Header` as MessagePack, compressed with zstd
     data     the bytes of the header's pieces, one after another
 
-In version 1, a change had all of each changed log. It is still read.
+In version 1, a change had all of each changed log. It is still read. A note of a sweep may have no header.
 """
 
 from __future__ import annotations
@@ -262,11 +262,21 @@ def checksum_of(data: Octets, before: int = 0, *, is_index: bool) -> int:
     return zlib.crc32(data, before) if is_index else crc32c(data, before)
 
 
-class Header(Struct, frozen=True):
+class PackSummary(Struct, frozen=True, array_like=True):
+    """The streams in some packs. Packs never change, so it is valid for as long as the same ones exist."""
+
+    digest: bytes
+    """Of the names of the packs."""
+    streams: list[int]
+
+
+class Header(Struct, frozen=True, omit_defaults=True):
     """What an object holds."""
 
     points: list[Point] = []
     pieces: list[Piece] = []
+    summaries: list[PackSummary] = []
+    """Only in the note of a sweep."""
 
 
 class _FirstPoint(Point, frozen=True):
@@ -289,9 +299,12 @@ class _FirstHeader(Struct, frozen=True):
     pieces: list[Piece] = []
 
 
-def encode_header(points: Iterable[Point] = (), pieces: Sequence[Piece] = ()) -> bytes:
+def encode_header(
+    points: Iterable[Point] = (), pieces: Sequence[Piece] = (), summaries: Iterable[PackSummary] = ()
+) -> bytes:
     """The bytes of an object up to its data."""
-    header = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(Header(list(points), list(pieces))), level=1))
+    encoded = msgspec.msgpack.encode(Header(list(points), list(pieces), list(summaries)))
+    header = bytes(cramjam.zstd.compress(encoded, level=1))
     checked = _PREFIX.pack(_MAGIC, _VERSION, len(header), 0)[:_CHECKED_SIZE]
     return _PREFIX.pack(_MAGIC, _VERSION, len(header), crc32c(header, crc32c(checked))) + header
 

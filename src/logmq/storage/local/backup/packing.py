@@ -86,12 +86,15 @@ class Uploads:
         self._objects = objects
         self.generation = generation
         self._numbers = count(1)
+        self.new_packs: list[str] = []
+        """The names of the packs that were written since tidying last took them."""
 
     async def put_pack(self, pack: Pack) -> None:
         """Write a pack, unless it is empty."""
         if pack.pieces:
             name = pack_name(self.generation, next(self._numbers), pack.size)
             await self._objects.put(name, encode_header(pieces=pack.pieces), *pack.buffers)
+            self.new_packs.append(name)
 
     async def put_state(self, point: Point) -> None:
         """Write all of a point. Its bytes must be in the backup."""

@@ -21,7 +21,7 @@ _HEADING = b"LogMQ is restoring these files\n"
 
 def has_data(files: Files) -> bool:
     """Whether a directory has any of a broker's files, other than those of an unfinished restore."""
-    return any(map(_is_of_broker, files.sizes().keys() - (_reserved(files) or set())))
+    return any(map(_is_of_broker, files.names() - (_reserved(files) or set())))
 
 
 def reserve(files: Files, path: Path, names: Collection[str]) -> set[str]:
@@ -54,7 +54,7 @@ def _is_of_broker(name: str) -> bool:
 
 def _reserved(files: Files) -> set[str] | None:
     """The names in `restoring`; None if no restore has written that file."""
-    if RESTORING not in files.sizes():
+    if RESTORING not in files.names():
         return set()
     file = files.open(RESTORING)
     content = file.read_at(0, file.size())

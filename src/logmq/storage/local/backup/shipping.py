@@ -33,6 +33,7 @@ from logmq.storage.local.backup.source import LogSnapshot, Outdated, SegmentEnd,
 from logmq.storage.local.backup.staging import Staging
 from logmq.storage.local.index import ENTRY_SIZE, decode_entries, size_up_to
 from logmq.storage.local.segment import Segment
+from logmq.storage.transactions import LogTransactions
 
 _log = logger(__name__)
 
@@ -88,6 +89,8 @@ class Shipper:
         self.point = Point(uploads.generation, token, 0, 0, 0, 0, self._deletions, {}, {})
         """All of the last point."""
         self._versions: dict[TopicPartition, Version] = {}
+        self._transactions: dict[TopicPartition, LogTransactions | None] = {}
+        """Those of each log at the last point."""
         self._rows: Mapping[str, str] = {}
         self._copies: dict[TopicPartition, dict[Segment, _SegmentCopy]] = {}
         self._packer = Packer()
@@ -148,11 +151,22 @@ class Shipper:
         if self._packer.size >= BACKUP_PACK_SIZE // 2:  # large enough never to be merged
             yield self._packer.take()
 
+    def _has_same_segments(self, log: LogSnapshot) -> bool:
+        """Whether only the last segment can differ from the last point, so that the others need not be looked at."""
+        if (version := self._versions.get(log.log.spec.partition)) is None:
+            return False
+        _, _, segments, index_changes, _ = version
+        return segments is log.segments and index_changes == log.index_changes
+
     def _find_work(self, log: LogSnapshot) -> Iterator[tuple[LogSnapshot, Segment, _SegmentCopy, SegmentEnd]]:
         partition = log.log.spec.partition
-        known = self._copies.get(partition, {})
-        copies = self._copies[partition] = {segment: known[segment] for segment in log.segments if segment in known}
-        for segment in log.segments:
+        copies = self._copies.get(partition, {})
+        if self._has_same_segments(log):
+            segments = log.segments[-1:]
+        else:
+            segments = log.segments
+            copies = self._copies[partition] = {segment: copies[segment] for segment in segments if segment in copies}
+        for segment in segments:
             copy = copies.get(segment)
             if copy is not None and copy.index_changes != log.index_changes:
                 copy = copies[segment] = _SegmentCopy(log.index_changes, copy.next_offset, copy.records, copy.damaged)
@@ -185,9 +199,10 @@ class Shipper:
         )
         entries = _FileCopy.of(stored.entries)
         entry_count = entries.size // ENTRY_SIZE
-        # Recovery after a crash may choose other boundaries.
-        crc = checksum_of(segment.index.encoded(0, min(entry_count, end.entry_count)), is_index=True)
-        if entry_count <= end.entry_count and crc == stored.entries_crc:
+        # Recovery after a crash may choose other boundaries, which matters only if entries are still to be added.
+        # Comparing the others too would read every index at every start.
+        is_complete = segment is not log.segments[-1] and end == SegmentEnd(stored.end, stored.since, entry_count)
+        if is_complete or (entry_count <= end.entry_count and _index_crc(segment, entry_count) == stored.entries_crc):
             copy.entries, copy.entries_crc = entries, stored.entries_crc
         return copy
 
@@ -246,10 +261,12 @@ class Shipper:
         logs: dict[TopicPartition, StoredLog | None] = dict.fromkeys(snapshot.dropped)
         for partition in snapshot.dropped:
             del self._versions[partition]
+            del self._transactions[partition]
         for one in snapshot.changed:
             partition = one.log.spec.partition
-            logs[partition] = self._describe(one, last.number + 1).changes_since(last.logs.get(partition))
+            logs[partition] = self._changes_of(one)
             self._versions[partition] = one.version
+            self._transactions[partition] = one.state.transactions
         for partition in self._copies.keys() - self._versions.keys():
             del self._copies[partition]
         rows = {} if snapshot.rows is self._rows else difference(self._rows, snapshot.rows)
@@ -268,11 +285,25 @@ class Shipper:
         )
         return last.followed_by(change), change
 
-    def _describe(self, log: LogSnapshot, number: int) -> StoredLog:
+    def _changes_of(self, log: LogSnapshot) -> StoredLog:
+        """How a log differs from the last point. What cannot have changed is left out of the comparison."""
         spec = log.log.spec
+        before = self.point.logs.get(spec.partition)
+        compared = log.segments
+        state = log.state
+        if before is not None and self._has_same_segments(log):
+            compared = log.segments[-1:]
+            before = replace(before, segments={})
+            earlier = self._transactions[spec.partition]
+            current = state.transactions
+            if earlier is not None and current is not None and current.aborted is earlier.aborted:  # it only grows
+                added = current.aborted[earlier.aborted_count : current.aborted_count]
+                state = state._replace(transactions=replace(current, aborted=added, aborted_count=len(added)))
+                before = replace(before, aborted={})
+
         copies = self._copies[spec.partition]
-        segments = [stored for segment in log.segments if (stored := copies[segment].stored)]
-        return StoredLog.of(spec.log_id, spec.format, log.state, segments, number)
+        segments = [stored for segment in compared if (stored := copies[segment].stored)]
+        return StoredLog.of(spec.log_id, spec.format, state, segments, self.point.number + 1).changes_since(before)
 
 
 def _begin_check(segment: Segment, copy: _SegmentCopy, entries: memoryview) -> RecordCheck:
@@ -303,6 +334,10 @@ def _continues(segment: Segment, end: SegmentEnd, stored: StoredSegment) -> bool
         return True
     last = _read_records(segment, stored.since, stored.end.position - stored.since)
     return stored.end.position <= end.end.position and crc32c(last) == stored.end.crc
+
+
+def _index_crc(segment: Segment, entry_count: int) -> int:
+    return checksum_of(segment.index.encoded(0, entry_count), is_index=True)
 
 
 def _read_records(segment: Segment, position: int, size: int) -> bytes:

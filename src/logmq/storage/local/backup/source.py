@@ -168,7 +168,7 @@ class Source:
         log = snapshot.log
 
         def check() -> None:
-            is_there = self._logs.get(log.spec.partition) is log and segment in log.segments
+            is_there = self._logs.get(log.spec.partition) is log and log.has_segment(segment)
             if not is_there or log.index_changes != snapshot.index_changes:
                 raise Outdated
 

@@ -7,12 +7,17 @@
 Each step lists what there is, writes new objects, and only then deletes old ones. So it can be interrupted at any
 moment, and the next broker finishes it. A step runs only if there is something to do, and first right after the start,
 as the broker may not run for long.
+
+The packs grow with the data, so they are listed only after a start and for a sweep. A sweep notes which streams each
+block of packs has. The next one opens only the blocks whose packs are different, or have a stream that must go.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from hashlib import blake2b
 from itertools import groupby, starmap, takewhile
 from math import inf
 from operator import attrgetter
@@ -31,17 +36,20 @@ from logmq.storage.local.backup.format import (
     BytesLost,
     ObjectDamaged,
     ObjectName,
+    PackSummary,
     Point,
     StoredLog,
     encode_header,
     generation_of,
     history_name,
+    parse_names,
     recent_name,
     swept_name,
 )
 from logmq.storage.local.backup.ownership import check_generation
 from logmq.storage.local.backup.packing import Packer, Part, Uploads
 from logmq.storage.objects.contract import ObjectMissing, Objects
+from logmq.turns import in_turns
 
 MERGE_INTERVAL_S = 300.0
 EXPIRY_INTERVAL_S = 3600.0
@@ -49,6 +57,8 @@ _DAY_MS = 24 * 3600_000
 _SMALL_PACKS_MAX = 8
 _PACKS_AT_ONCE = 64
 """How many packs are rewritten before they are deleted."""
+_PACKS_PER_BLOCK = 256
+"""Consecutive packs of one generation that share a `PackSummary`."""
 _HISTORY_ENTRIES_MAX = 20_000
 """Logs, their parts and rows in one object of history/, which is built in memory."""
 _SMALL_CHANGE_LOGS_MAX = 32
@@ -68,6 +78,8 @@ class Tidier:
         self._sweep_interval_ms = min(window_ms, _DAY_MS)
         self._date = CautiousDate(clock, self._sweep_interval_ms)
         self._has_expired = False
+        self._has_listed_packs = False
+        self._small_packs: set[ObjectName] = set()
         self._merged = 0
         """The number of the last point that was merged."""
         self._merge_due_s = self._expiry_due_s = clock.monotonic()
@@ -94,9 +106,7 @@ class Tidier:
             self._expiry_due_s = self._clock.monotonic() + EXPIRY_INTERVAL_S
             states = await self._expire(newest)
             sweep_due_ms = await self._sweep(states, newest)
-            small = [one for one in await list_objects(self._objects, PACKS) if one.detail < BACKUP_PACK_SIZE // 2]
-            if len(small) >= _SMALL_PACKS_MAX:
-                await self._replace_packs(small, newest, lambda stream: True)
+            await self._merge_small_packs(newest)
             later = [one.detail + self._window_ms for one in states if one[:2] > states[0][:2]]
             self._work_due_ms = min([sweep_due_ms, *later])
 
@@ -128,6 +138,22 @@ class Tidier:
             await self._uploads.put_state(newest)
         await self._delete(recent, newest)
 
+    async def _merge_small_packs(self, newest: Point) -> None:
+        if not self._has_listed_packs:
+            await self._list_packs()
+        self._small_packs.update(filter(_is_small, parse_names(self._uploads.new_packs)))
+        self._uploads.new_packs.clear()
+        if len(self._small_packs) >= _SMALL_PACKS_MAX:
+            await self._replace_packs(sorted(self._small_packs), newest, lambda stream: True)
+
+    async def _list_packs(self) -> list[ObjectName]:
+        """All packs in order. The small ones are remembered for merging."""
+        self._uploads.new_packs.clear()  # the listing includes them
+        packs = await asyncio.to_thread(parse_names, await self._objects.names(PACKS))
+        self._small_packs = set(filter(_is_small, packs))
+        self._has_listed_packs = True
+        return packs
+
     async def _replace_packs(self, packs: list[ObjectName], newest: Point, is_needed: Callable[[int], bool]) -> None:
         repacking = _Repacking(self._objects, self._uploads, newest)
         for start in range(0, len(packs), _PACKS_AT_ONCE):
@@ -137,6 +163,7 @@ class Tidier:
                     await repacking.add(stored, is_needed)
             await repacking.flush()
             await self._delete(some, newest)
+            self._small_packs.difference_update(some)
 
     # -- deleting ----------------------------------------------------------------------------------------------------
 
@@ -173,17 +200,30 @@ class Tidier:
         def is_needed(stream: int) -> bool:
             return stream in used or stream >= oldest.next_stream
 
-        repacking, affected = _Repacking(self._objects, self._uploads, newest), []
-        packs = await list_objects(self._objects, PACKS)
-        for start in range(0, len(packs), BACKUP_DOWNLOADS_MAX):
-            some = packs[start : start + BACKUP_DOWNLOADS_MAX]
-            for one, stored in zip(some, await asyncio.gather(*map(repacking.open, some)), strict=True):
-                if stored is None or not all(is_needed(piece.stream) for piece in stored.header.pieces):
-                    affected.append(one)
+        repacking = _Repacking(self._objects, self._uploads, newest)
+        known = await self._read_summaries(notes)
+        summaries: list[PackSummary] = []
+        affected: list[ObjectName] = []
+        async for _, block in in_turns(groupby(await self._list_packs(), key=_block_of)):
+            packs = list(block)
+            summary = known.get(_digest(packs))
+            if summary is None or not all(map(is_needed, summary.streams)):
+                summary, to_replace = await repacking.examine(packs, is_needed)
+                affected += to_replace
+            summaries.append(summary)
+
         await self._replace_packs(affected, newest, is_needed)
-        await self._objects.put(swept_name(oldest, now_ms), b"LogMQ")
+        await self._objects.put(swept_name(oldest, now_ms), await asyncio.to_thread(encode_header, summaries=summaries))
         await self._delete(notes, newest)
         return inf
+
+    async def _read_summaries(self, notes: list[ObjectName]) -> dict[bytes, PackSummary]:
+        """The summaries of the last sweep by their digests; none if its note cannot be read."""
+        if notes:
+            with suppress(ObjectMissing, ObjectDamaged):
+                note = await StoredObject.open(self._objects, notes[-1].name)
+                return {summary.digest: summary for summary in note.header.summaries}
+        return {}
 
     async def _read_first(self, states: list[ObjectName]) -> Point | None:
         """The first of these states that can be read."""
@@ -216,6 +256,23 @@ class _Repacking:
             if one.generation >= self._generation_min:
                 raise BytesLost(f"{one.name} is damaged") from None
             return None
+
+    async def examine(
+        self, packs: list[ObjectName], is_needed: Callable[[int], bool]
+    ) -> tuple[PackSummary, list[ObjectName]]:
+        """The summary of the packs that can stay as they are, and the other packs. Raises: BytesLost."""
+        kept: list[ObjectName] = []
+        others: list[ObjectName] = []
+        streams: set[int] = set()
+        for start in range(0, len(packs), BACKUP_DOWNLOADS_MAX):
+            some = packs[start : start + BACKUP_DOWNLOADS_MAX]
+            for one, stored in zip(some, await asyncio.gather(*map(self.open, some)), strict=True):
+                if stored is not None and all(is_needed(piece.stream) for piece in stored.header.pieces):
+                    kept.append(one)
+                    streams.update(piece.stream for piece in stored.header.pieces)
+                else:
+                    others.append(one)
+        return PackSummary(_digest(kept), sorted(streams)), others
 
     async def add(self, stored: StoredObject, is_needed: Callable[[int], bool]) -> None:
         """Raises: BytesLost."""
@@ -278,6 +335,18 @@ class _History:
             await self._objects.put(
                 history_name(changes[0], changes[-1]), await asyncio.to_thread(encode_header, changes)
             )
+
+
+def _is_small(pack: ObjectName) -> bool:
+    return pack.detail < BACKUP_PACK_SIZE // 2
+
+
+def _block_of(pack: ObjectName) -> tuple[int, int]:
+    return pack.generation, pack.number // _PACKS_PER_BLOCK
+
+
+def _digest(packs: list[ObjectName]) -> bytes:
+    return blake2b(" ".join(one.name for one in packs).encode(), digest_size=16).digest()
 
 
 def _entry_count(change: Point) -> int:

@@ -19,8 +19,6 @@ there. Otherwise nothing is touched but the work files.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import msgspec
 
 from logmq.checksum import crc32c
@@ -111,7 +109,7 @@ def discard(files: Files) -> None:
 
 def is_announced(files: Files) -> bool:
     """Whether a crash has interrupted a replacement."""
-    return COMPACTION in files.sizes()
+    return COMPACTION in files.names()
 
 
 def finish(files: Files) -> None:
@@ -119,13 +117,13 @@ def finish(files: Files) -> None:
 
     It may be interrupted and repeated. Raises: OSError, SyncFailed.
     """
-    sizes = files.sizes()
-    if COMPACTION in sizes:
+    names = files.names()
+    if COMPACTION in names:
         replacement = _announced(files)
-        if replacement is not None and replacement.log in sizes:
-            _finish(files, replacement, sizes)
+        if replacement is not None and replacement.log in names:
+            _finish(files, replacement, names)
         conclude(files)
-    if COMPACTION_RECORDS in sizes or COMPACTION_BOUNDARIES in sizes:
+    if COMPACTION_RECORDS in names or COMPACTION_BOUNDARIES in names:
         discard(files)
 
 
@@ -135,12 +133,12 @@ def _announced(files: Files) -> Replacement | None:
     return None if body is None else msgspec.json.decode(body, type=Replacement)
 
 
-def _finish(files: Files, replacement: Replacement, sizes: Mapping[str, int]) -> None:
-    if COMPACTION_RECORDS in sizes and _is_in(files, COMPACTION_RECORDS, replacement):
+def _finish(files: Files, replacement: Replacement, names: set[str]) -> None:
+    if COMPACTION_RECORDS in names and _is_in(files, COMPACTION_RECORDS, replacement):
         files.rename(COMPACTION_RECORDS, replacement.log)
     elif not _is_in(files, replacement.log, replacement):
         return
-    if COMPACTION_BOUNDARIES in sizes and _indexes(files, COMPACTION_BOUNDARIES, replacement):
+    if COMPACTION_BOUNDARIES in names and _indexes(files, COMPACTION_BOUNDARIES, replacement):
         files.rename(COMPACTION_BOUNDARIES, replacement.index)
     _remove_obsolete(files, replacement)
 

@@ -8,7 +8,7 @@ knows the logs. Settings cannot be found again; the topics get the defaults.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -49,9 +49,10 @@ async def find_topics(meta: SqliteMeta, files: Files, config: Config, now_ms: in
     """Add to `meta` the topics of which there are logs that it does not know; returns them. Raises: OSError."""
     topics = await meta.topics()
     known = [*topics, *await meta.dropping()]
-    for topic in _converted_since(files, topics):
+    sizes = files.sizes()
+    for topic in _converted_since(files, sizes, topics):
         await _mark_converted(meta, topic)
-    found = _unknown_topics(files, known)
+    found = _unknown_topics(files, sizes, known)
     formats = {one.name: format for one in found if one.name and (format := _format_of(files, one)) is not None}
     if not formats:
         return []
@@ -96,11 +97,11 @@ async def _add(
     return await meta.import_topic(TopicMetadata(found.name, format, log_ids, {}, settings, now_ms, is_found=True))
 
 
-def _converted_since(files: Files, topics: Iterable[TopicMetadata]) -> list[TopicMetadata]:
+def _converted_since(files: Files, sizes: Mapping[str, int], topics: Iterable[TopicMetadata]) -> list[TopicMetadata]:
     """The plain topics whose files are newer logs with batches: `meta.sqlite` is from before their conversion."""
     plain = {stored_partition(one.partitions()[0]).topic: one for one in topics if one.format is Format.PLAIN}
     converted = []
-    for name, size in files.sizes().items():
+    for name, size in sizes.items():
         if not (name.endswith(".log") and size and (parsed := parse_segment(name))):
             continue
         topic = plain.pop(parsed.stored.topic, None)  # one file of each is enough
@@ -113,10 +114,9 @@ def _converted_since(files: Files, topics: Iterable[TopicMetadata]) -> list[Topi
     return converted
 
 
-def _unknown_topics(files: Files, known: Iterable[TopicMetadata]) -> list[_Found]:
+def _unknown_topics(files: Files, sizes: Mapping[str, int], known: Iterable[TopicMetadata]) -> list[_Found]:
     stored = {stored_partition(partition).topic for topic in known for partition in topic.partitions()[:1]}
     found: dict[str, _Found] = {}
-    sizes = files.sizes()
     for name in sorted(name for name in sizes if _START.split(name, 1)[0] not in stored):
         parsed = parse_segment(name)
         if parsed is None or parsed.kind == "torn" or parsed.stored.topic in stored:

@@ -127,7 +127,7 @@ class Inventory:
 
     def bases_without_log(self, partition: TopicPartition) -> list[int]:
         """The base offsets of segments of which only an index with entries is left, in order."""
-        kept = self._bases.get(partition, ())
+        kept = set(self._bases.get(partition, ()))
         return sorted(base for base in self._indexed.get(partition, ()) if base not in kept)
 
     def segment(self, spec: LogSpec, base_offset: int) -> Segment:

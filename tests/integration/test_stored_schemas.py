@@ -1,4 +1,4 @@
-"""Schemas, schedules, priorities and a pause, as the first version that had them stored them."""
+"""Schemas, schedules, priorities and a pause, as the first version that had them stored them, and a832b4db."""
 
 from __future__ import annotations
 
@@ -13,9 +13,14 @@ from tests.integration.test_stored_directories import ARCHIVES
 import logmq.testing
 
 
+@pytest.fixture(params=["schemas-killed", "epochs-killed"])
+def stored(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture(params=["all files", "only the logs"])
-def log(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[logmq.testing.Broker]:
-    with tarfile.open(ARCHIVES / "schemas-killed.tar.xz") as archive:
+def log(tmp_path: Path, stored: str, request: pytest.FixtureRequest) -> Iterator[logmq.testing.Broker]:
+    with tarfile.open(ARCHIVES / f"{stored}.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     for file in (tmp_path / "data").iterdir():
         if request.param == "only the logs" and file.suffix != ".log":
@@ -43,3 +48,12 @@ def test_the_stored_schedule_and_schemas_open_whole(log: logmq.testing.Broker) -
         texts = [registry.get(f"/schemas/ids/{id}").json().get("schema") for id in range(1, 5)]
         assert texts == ['"int"', '"long"', '{"type":"string"}', None]
         assert registry.post("/subjects/new/versions", json={"schema": '"bytes"'}).json()["id"] > 4
+
+
+@pytest.mark.parametrize(("stored", "log"), [("epochs-killed", "all files")], indirect=True)
+def test_the_stored_epochs_and_offsets_open_whole(log: logmq.testing.Broker) -> None:
+    broker = log._thread().started.broker
+    topic = broker.topics.get("runs")
+    (ends,) = broker.led.epochs.ends[topic.id]
+    assert ends == [(31139723, 1), (31139725, 2), (31139728, 3)]
+    assert [one.offset for one in broker.groups.offsets_of("readers").values()] == [2]

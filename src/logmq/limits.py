@@ -839,6 +839,21 @@ CLUSTER_PLACES_KEPT_MAX = 128
 CLUSTER_DAMAGE_LOOKS = 64
 """Extents that are tried to find the next readable offset behind missing or damaged ones."""
 
+COLD_READ_S = 0.005
+"""A read that takes this long has probably waited for an object store, and so will those of other partitions."""
+
+COLD_READS_AT_ONCE = 64
+"""Concurrent reads of unknown size for one request. Each can bring two extents into the cache."""
+
+PREFETCH_PARTITIONS_MAX = 512
+"""Partitions whose index pages are read concurrently for one request."""
+
+PREFETCH_SIZE_MAX = 64 * MIB
+"""Bytes on their way from the object store above which no more are prefetched: a quarter of the cache."""
+
+PREFETCH_TIME_MAX_S = 0.5
+"""How long a reader waits for other brokers to prefetch, so that a silent one does not hold up all partitions."""
+
 CLUSTER_READ_AHEAD = 4
 """Extents fetched ahead for a reader of old records, which asks for a MiB or so at a time."""
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, Unavailable
-from logmq.limits import ROUTE_RETRY_S, ROUTE_TIME_MAX_S
+from logmq.limits import COLD_READS_AT_ONCE, PREFETCH_TIME_MAX_S, ROUTE_RETRY_S, ROUTE_TIME_MAX_S
 from logmq.model import Bounds, TopicPartition
 from logmq.peers.calls import (
     FIND_TIMESTAMP,
@@ -40,6 +40,7 @@ from logmq.storage.engine import (
     LogStore,
     Membership,
     Node,
+    PlannedRead,
 )
 from logmq.storage.statistics import LogStatistics
 
@@ -194,6 +195,26 @@ class RoutedStore:
         return await self._routes.ask_leader(
             partition, lambda: self._store.read(partition, offset, size_max, uncommitted=uncommitted), there
         )
+
+    @property
+    def is_remote(self) -> bool:
+        """See `RecordStore.is_remote`."""
+        return True
+
+    async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
+        """See `RecordStore.prefetch`. Other brokers are asked for one record, which fills their caches."""
+        if all(self._store.leads(read.partition) for read in reads):
+            return await self._store.prefetch(reads, size_max)
+
+        async def touch(read: PlannedRead) -> None:
+            with suppress(LogMQError):
+                await self.read(read.partition, read.offset, 1, uncommitted=True)
+
+        some = reads[:COLD_READS_AT_ONCE]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PREFETCH_TIME_MAX_S):
+                await asyncio.gather(*map(touch, some))
+        return len(some)
 
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False

@@ -27,6 +27,14 @@ from logmq.storage.overview import Overview
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 
 
+class PlannedRead(NamedTuple):
+    """The arguments of a `RecordStore.read` that is about to be called."""
+
+    partition: TopicPartition
+    offset: int
+    size_max: int
+
+
 class Role(IntEnum):
     """What a producer's batch is in its transaction. Only logs of batches have transactions. The numbers are stored."""
 
@@ -276,6 +284,18 @@ class RecordStore(Protocol):
             OffsetOutOfRange: `offset` lies before the log start offset.
             Damaged: the record there no longer matches its checksum.
             UnknownTopic, UnknownPartition: no such partition here.
+        """
+        ...
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether reads may wait for a network, so that it pays to make many at once."""
+        ...
+
+    async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
+        """Start to load what these reads need, until they would return `size_max` bytes or the store has enough to do.
+
+        Returns how many of the first reads it has dealt with. Errors are left to the reads themselves.
         """
         ...
 

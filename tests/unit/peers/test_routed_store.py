@@ -26,7 +26,7 @@ from logmq.model import Format, TopicPartition
 from logmq.peers import routed_appends, routed_store, routes
 from logmq.peers.calls import AppendPart, ProducersResponse
 from logmq.records import frames
-from logmq.storage.engine import ActiveProducer, Appended, ProducerBatch, Role
+from logmq.storage.engine import ActiveProducer, Appended, PlannedRead, ProducerBatch, Role
 
 A, B, C = (TopicPartition("t", index) for index in range(3))
 
@@ -270,3 +270,13 @@ def test_brokers_of_earlier_versions_get_tuples_that_they_know() -> None:
     assert AppendPart.of(marker(7, Role.COMMIT, decision=9)).producer == (7, 0, -1, 1, Role.COMMIT)
     idle, active = ActiveProducer(7, 0, 1, 1), ActiveProducer(7, 0, 1, 1, 5)
     assert [len(one) for one in ProducersResponse.of([idle, active]).producers] == [4, 5]
+
+
+async def test_prefetch_asks_all_leaders_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It returns even if none of them answers."""
+    monkeypatch.setattr(routed_store, "PREFETCH_TIME_MAX_S", 0.05)
+    async with three(tmp_path) as (network, a, _, _):
+        network.delay = lambda _: asyncio.Event()
+        network.calls.clear()
+        assert await a.routed.prefetch([PlannedRead(one, 0, 100) for one in (A, B, C)], 1000) == 3
+        assert network.calls.total() == 2

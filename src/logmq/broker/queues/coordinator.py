@@ -39,6 +39,7 @@ from logmq.errors import (
 )
 from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.storage.prefetching import look_up_all
 from logmq.storage.waiters import set_outcome
 from logmq.turns import in_turns, uninterrupted
 from logmq.wire.jobs import Ack, JobId, JobState, Taken, TakeRequest
@@ -231,8 +232,8 @@ class QueueCoordinator:
     async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
         """Where a new queue starts in each partition."""
         await self._logs.refresh_bounds(topic.partitions())
-        starts = {}
-        for partition in topic.partitions():
+
+        async def start_of(partition: TopicPartition) -> int:
             bounds, offset = self._logs.records.bounds(partition), -1
             if settings.start == "earliest":
                 offset = bounds.log_start_offset
@@ -240,8 +241,9 @@ class QueueCoordinator:
                 time_ms = self._context.clock.now_ms() - start_age_ms(settings.start)
                 offset, _ = await self._logs.find_timestamp(partition, max(0, time_ms))
             end = bounds.high_watermark if settings.reads_uncommitted else bounds.last_stable_offset
-            starts[partition.index] = end if offset < 0 else max(offset, bounds.log_start_offset)
-        return starts
+            return end if offset < 0 else max(offset, bounds.log_start_offset)
+
+        return dict(enumerate(await look_up_all(self._logs.records, topic.partitions(), start_of)))
 
     def _add_state(self, group: str, topic: str, topic_id: int, version: int, starts: Mapping[int, int]) -> QueueState:
         number = self.log.next_number()

@@ -35,6 +35,8 @@ from logmq.errors import (
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.storage.engine import PlannedRead
+from logmq.storage.prefetching import Prefetcher
 from logmq.wire.jobs import JobId
 
 ReadMessages = Callable[[int, list[int]], Awaitable[dict[int, BatchRecord | None]]]
@@ -365,14 +367,20 @@ class Intake:
         """Read one chunk of each of these partitions. If one cannot be read, the others still are."""
         failure = None
         async with self.lock:
-            for index in self._behind(indexes):
+            behind = self._behind(indexes)
+            prefetcher = Prefetcher(self._logs.records, behind, self._planned)
+            for number, index in enumerate(behind):
                 try:
+                    await prefetcher.before(number)
                     await self._read_chunk(self._queue.topic(), index)
                 except READ_FAILURES as error:
                     failure = error
         self._queue.wake()
         if failure is not None:
             raise failure
+
+    def _planned(self, index: int) -> PlannedRead:
+        return PlannedRead(TopicPartition(self._state.topic, index), self._position(index), READ_SIZE)
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
         queue, jobs, bounds = self._queue, self._state.partitions[index], self.backlog.bounds(index)

@@ -8,7 +8,7 @@ from typing import NamedTuple, NoReturn
 
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, LogMQError, NotLeader, OffsetOutOfRange
-from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD
+from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD, COLD_READS_AT_ONCE, PREFETCH_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.model import TopicPartition
@@ -20,7 +20,7 @@ from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
-from logmq.storage.engine import Chunk, LogSpec
+from logmq.storage.engine import Chunk, LogSpec, PlannedRead
 
 _log = logger(__name__)
 
@@ -95,6 +95,34 @@ class ExtentReader:
             if await self._locate(self._partitions.log(spec), offset, size_max) == extents:
                 await self._explain_missing(partition, extents[len(held)])
             # else the records have been moved in the meantime
+
+    async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
+        """See `RecordStore.prefetch`. It waits for the index, but not for the records."""
+
+        async def locate(read: PlannedRead) -> list[Extent]:
+            try:
+                log = self._partitions.log(self._partitions.find(read.partition))
+                return await self._locate(log, read.offset, min(read.size_max, size_max))
+            except LogMQError:
+                return []
+
+        if self._prefetch_capacity() <= 0:
+            return min(len(reads), COLD_READS_AT_ONCE)  # these go without
+        located = await asyncio.gather(*map(locate, reads))
+        capacity = self._prefetch_capacity()
+        wanted = size_max
+        for number, (read, extents) in enumerate(zip(reads, located, strict=True)):
+            if wanted <= 0 or capacity <= 0:
+                return number
+            for extent in extents:
+                self._begin(extent)
+            size = sum([extent.size for extent in extents])
+            capacity -= size
+            wanted -= min(size, read.size_max)
+        return len(reads)
+
+    def _prefetch_capacity(self) -> int:
+        return PREFETCH_SIZE_MAX - sum([extent.size for extent in self._fetching])
 
     async def _locate(self, log: LaneLog, offset: int, size_max: int) -> list[Extent]:
         """As `_extents`, anywhere in the index."""

@@ -51,6 +51,7 @@ from logmq.storage.engine import (
     HeldFrom,
     Led,
     LogSpec,
+    PlannedRead,
     ProducerBatch,
     Switched,
     unheld_end,
@@ -244,6 +245,15 @@ class ClusterStore:
         """See `Records.read`."""
         read = self._reader.read if uncommitted else self._reader.read_visible
         return await read(partition, offset, size_max)
+
+    @property
+    def is_remote(self) -> bool:
+        """See `RecordStore.is_remote`."""
+        return True
+
+    async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
+        """See `RecordStore.prefetch`."""
+        return await self._reader.prefetch(reads, size_max)
 
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False

@@ -34,6 +34,7 @@ from logmq.storage.engine import (
     HeldFrom,
     Led,
     LogSpec,
+    PlannedRead,
     ProducerBatch,
     Switched,
 )
@@ -332,6 +333,15 @@ class LocalStore:
     def is_synced(self) -> bool:
         """Whether everything that was acknowledged is on disk. Only reliable after `close`."""
         return not self._commits.unsynced
+
+    @property
+    def is_remote(self) -> bool:
+        """See `RecordStore.is_remote`."""
+        return False
+
+    async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
+        """See `RecordStore.prefetch`. A local disk answers too quickly for it to matter."""
+        return len(reads)
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`."""

@@ -33,6 +33,7 @@ from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opening
 from logmq.security.access import Operation, ResourceType
+from logmq.storage.prefetching import look_up_all
 from logmq.turns import in_turns
 from logmq.wire.http.groups import (
     GroupAnswer,
@@ -242,9 +243,8 @@ async def reset_offsets(request: Request) -> Response:
     _check_idle(group.overview)
     topic = await context.broker.topics.find(body.topic)
     partitions = topic.partitions() if body.partition is None else [TopicPartition(topic.name, body.partition)]
-    targets = {
-        each: await _target(context, each, str(body.to)) async for each in in_turns(partitions, _TURN_OFFSET_COUNT)
-    }
+    found = await look_up_all(context.broker.records, partitions, lambda each: _target(context, each, str(body.to)))
+    targets = dict(zip(partitions, found, strict=True))
     is_share = group.overview.type == SHARE
     origins = await _queue_starts(context, name) if is_share else group.offsets
     moves = [

@@ -20,6 +20,7 @@ from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput, RequestProblem
 from logmq.protocols.http.records.offsets import resolve_offset
+from logmq.storage.prefetching import look_up_all
 
 _EPOCH = re.compile(r"(.*)@([0-9]{1,10})")
 _ONE = re.compile(r"-1|[0-9]{1,19}")
@@ -125,8 +126,10 @@ async def at_offset(context: HttpContext, topic: TopicMetadata, partition: int |
     Raises: InvalidInput, UnknownPartition, OffsetOutOfRange.
     """
     offsets: dict[int, int] = {}
-    for one in followed(topic, partition):
-        offset, bounds = await resolve_offset(context, one, text), context.broker.records.bounds(one)
+    partitions = followed(topic, partition)
+    resolved = await look_up_all(context.broker.records, partitions, lambda one: resolve_offset(context, one, text))
+    for one, offset in zip(partitions, resolved, strict=True):
+        bounds = context.broker.records.bounds(one)
         if offset < bounds.log_start_offset:
             raise OffsetOutOfRange(offset, bounds.log_start_offset, bounds.last_stable_offset)
         offsets[one.index] = offset

@@ -16,6 +16,8 @@ from logmq.protocols.http.live.positions import LivePositions
 from logmq.protocols.http.problems import problem_of
 from logmq.protocols.http.records.stored_records import RecordView, answers_of
 from logmq.records.records import BatchRecord
+from logmq.storage.engine import PlannedRead
+from logmq.storage.prefetching import Prefetcher
 
 
 class LiveReader:
@@ -67,6 +69,14 @@ class LiveReader:
         except LogMQError as reason:
             return reason
         return error
+
+    def prefetcher(self, indexes: Sequence[int]) -> Prefetcher[int]:
+        """A prefetcher for one `read` of each of these partitions."""
+
+        def plan(index: int) -> PlannedRead:
+            return PlannedRead(self.partition(index), self.positions.get(index, 0), LIVE_READ_SIZE)
+
+        return Prefetcher(self._broker.records, indexes, plan)
 
     async def read(self, index: int, until: int | None = None) -> bytes:
         """Events for the next records of a partition, up to the offset `until`; empty if there are none.

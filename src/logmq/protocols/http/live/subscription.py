@@ -125,7 +125,9 @@ class LiveSubscription:
         self._reader.refresh_topic()
         positions = self._reader.positions
         behind = [index for index, offset in self._feed.positions.items() if positions.get(index, 0) < offset]
-        for index in behind:
+        prefetcher = self._reader.prefetcher(behind)
+        for number, index in enumerate(behind):
+            await prefetcher.before(number)
             self.write(await self._reader.read(index, until=self._feed.positions[index]))
             timeout_s = self._context.config.slow_reader_timeout_ms / 1000
             if not await self._output.drained(timeout_s):

@@ -41,7 +41,8 @@ from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, fin
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name
 from logmq.records import batches
 from logmq.security.access import Operation, ResourceType
-from logmq.storage.engine import Aborted, Chunk
+from logmq.storage.engine import Aborted, Chunk, PlannedRead
+from logmq.storage.prefetching import Prefetcher
 from logmq.turns import Turns
 from logmq.wire.kafka_writer import count_of, string_of
 
@@ -186,8 +187,10 @@ async def _read_all(
     """
     fetched: list[Fetched] = []
     left, turns = size_max, Turns(_TURN_PARTITION_COUNT)
-    for one in requested:
+    prefetcher = Prefetcher(context.broker.led, requested, partial(_planned, context))
+    for number, one in enumerate(requested):
         await turns.next()
+        await prefetcher.before(number, left)
         if isinstance(one, ErrorCode):
             count_error(FETCH, one, context)
             fetched.append(Fetched(b"", _NO_BOUNDS, one))
@@ -195,8 +198,19 @@ async def _read_all(
         at_least_one = left == size_max
         read = await _read(one, max(0, min(one.size_max, left)), at_least_one, committed_only, context)
         fetched.append(read)
-        left -= len(read.records)
+        if read.more and left < one.size_max and not at_least_one and context.broker.led.is_remote:
+            left = 0  # the few bytes that remain are not worth a download for each of the other partitions
+        else:
+            left -= len(read.records)
     return fetched
+
+
+def _planned(context: KafkaContext, requested: Requested | ErrorCode) -> PlannedRead | None:
+    if isinstance(requested, ErrorCode):
+        return None
+    if not context.access.may(Operation.READ, ResourceType.TOPIC, requested.partition.topic):
+        return None
+    return PlannedRead(requested.partition, requested.offset, max(0, requested.size_max))
 
 
 async def _read(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
@@ -15,6 +16,7 @@ from logmq.protocols.kafka.errors import UnknownTime, check_epoch, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.epochs import EpochEnd
+from logmq.storage.prefetching import look_up_all
 from logmq.turns import Turns
 
 if TYPE_CHECKING:
@@ -40,14 +42,16 @@ async def list_offsets(request: requests.ListOffsets, context: KafkaContext) -> 
     """Return the first or the last offset of partitions, or the first one at or after a time."""
     committed_only = getattr(request, "isolation_level", 0) == _READ_COMMITTED
     requested: Sequence[requests.ListOffsetsTopic] = request.topics
-    topics: list[Fields] = []
     turns = Turns()
-    async for topic in turns.over(requested):
-        of_topic: Sequence[requests.ListOffsetsPartition] = topic.partitions
-        partitions = [
-            await _list_offset(topic.name, one, committed_only, context) async for one in turns.over(of_topic)
-        ]
-        topics.append({"name": topic.name, "partitions": partitions})
+    asked = [(topic.name, one) async for topic in turns.over(requested) for one in topic.partitions]
+    results = await look_up_all(
+        context.broker.records, asked, lambda pair: _list_offset(*pair, committed_only, context)
+    )
+    found = iter(results)
+    topics: list[Fields] = [
+        {"name": topic.name, "partitions": list(islice(found, len(topic.partitions)))}
+        async for topic in turns.over(requested)
+    ]
     return {"topics": topics}
 
 

@@ -25,6 +25,7 @@ EARLIER = [
     "15bfd6aaf2b302c924f141a42bec4e6d3a1dc328",
     "8f6648a5aecf17324167840b1e656aca7d52fb0b",
     "7669927c796e9ce49b38ba9f61548d77d840b2ba",
+    "a832b4db0fe40facae1d6c73dd3f9417c937cef1",
 ]
 """The commits whose brokers are replaced: one for each earlier version of the stored formats."""
 
@@ -72,6 +73,8 @@ def test_brokers_are_replaced_one_after_the_other(etcd: Etcd, tmp_path: Path, ea
         assert commits.errors == [] and commits.acknowledged > 50
         for writer in writers:
             writer.audit(brokers.running[brokers.ports[0]])
+        with pytest.raises(AssertionError, match="format 3"):  # the earlier version can no longer join
+            brokers.start(variables=earlier)
 
 
 def assert_status_is_told(brokers: Brokers, earlier: dict[str, str]) -> None:

@@ -1,0 +1,51 @@
+"""A cluster of a832b4db, whose checkpoints hold the whole index: it opens whole, and migrates while it runs."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+
+import pytest
+from tests.integration.broker import BrokerProcess, logmq
+from tests.integration.cluster.processes import Etcd
+from tests.integration.kafka.driver import until
+from tests.integration.test_stored_deletions import unpack
+from tests.ports import free_ports
+
+
+def check(broker: BrokerProcess) -> None:
+    """The last message of each topic was in no checkpoint."""
+    for number in range(151):
+        offset = 300_000 * number
+        (answer,) = broker.ask(b"CONSUME long %d" % offset)
+        assert answer == b"MESSAGE %d 299996 %06d" % (offset, number) + b"x" * 299_990
+    assert broker.ask(b"CONSUME short 0", b"CONSUME short 7") == [b"MESSAGE 0 3 one", b"MESSAGE 7 3 two"]
+    assert broker.ask(b"COMMITTED billing short") == [b"OFFSET 7"]
+
+
+@pytest.mark.slow
+@pytest.mark.needs("etcd")
+def test_it_opens_whole_and_moves_its_index_into_pages(tmp_path: Path) -> None:
+    """Its segments stay where they are, and are deleted with their topic."""
+    unpack("segments-cluster-killed.tar.xz", tmp_path)
+    objects = tmp_path / "objects"
+    checkpoints = list(objects.glob("checkpoints/*/*"))
+    segments = list(objects.glob("segments/*/*"))
+    assert json.loads((objects / "cluster").read_text())["format"] == 2
+    with Etcd(tmp_path / "etcd") as etcd:
+        for key, value in json.loads((tmp_path / "etcd.json").read_text()).items():
+            etcd.call("kv/put", key=base64.b64encode(key.encode()).decode(), value=value)
+        addresses = [f"--cluster=etcd://{etcd.address}/first", f"--objects=file://{objects}"]
+        flags = [*addresses, "--checkpoint-interval-ms=1s", f"--port={free_ports(1)[0]}"]
+        with BrokerProcess(tmp_path / "unused", *flags) as broker:
+            check(broker)
+            until(lambda: not any(path.exists() for path in checkpoints))
+        (page,) = objects.rglob("*.index")
+        assert all(path.exists() for path in segments)
+        assert logmq("cluster", "verify", *addresses)[0] == 0
+
+        with BrokerProcess(tmp_path / "unused", *flags) as broker:
+            check(broker)
+            assert broker.ask(b"DROP long") == [b"OK"]
+            until(lambda: not any(path.exists() for path in [page, *segments]))

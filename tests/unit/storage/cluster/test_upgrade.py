@@ -1,0 +1,99 @@
+"""The new format is written only when no older broker runs or can join."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+
+import pytest
+from tests.simulation.cluster.virtual_time import run
+from tests.simulation.cluster.world import World
+from tests.unit.storage.cluster.brokers import Broker
+
+from logmq.model import TopicPartition
+from logmq.storage.cluster import formats, paging, segments
+from logmq.storage.cluster.formats import BROKERS, CHECKPOINTS, COUNTERS, DRAINS, UNSWEPT
+
+OLDER_BROKER = {BROKERS + "older": b"{}", DRAINS + "older": b""}
+
+
+def older_cluster(world: World) -> World:
+    world.commit({}, {COUNTERS: b'{"cluster_id": "c"}'}, ())
+    world.put("cluster", b'{"cluster_id": "c", "format": 2}')
+    return world
+
+
+def formats_in(world: World) -> tuple[int, set[bytes]]:
+    """The format in the mark, and the magics of checkpoints and pages."""
+    names = [name for name in world.objects if name.startswith(CHECKPOINTS) or name.endswith(".index")]
+    return json.loads(world.objects["cluster"])["format"], {world.objects[name][:4] for name in names}
+
+
+def test_the_old_format_is_kept_until_the_last_older_broker_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After that, an older broker that announces itself before it exits does not bring the old format back."""
+    monkeypatch.setattr(segments, "_SMALL", 10)
+    monkeypatch.setattr(paging, "CLUSTER_TAIL_EXTENTS", 1)
+
+    async def scenario() -> None:
+        world = older_cluster(World())
+        world.commit({}, OLDER_BROKER, ())
+        a = await Broker(world, "a").start()
+        await a.create("t")
+        for _ in range(6):
+            await a.put(TopicPartition("t", 0), b"one")
+            await a.member.store.maintain()
+            await a.member.store.maintenance.checkpoint()
+        assert formats_in(world) == (2, {b"LMC1"})
+        assert not world.names(UNSWEPT, late=False)
+
+        world.commit({}, {}, OLDER_BROKER)
+        await a.member.store.maintain()
+        await a.member.store.maintenance.checkpoint()
+        assert formats_in(world) == (3, {b"LMC3", b"LMI1"})
+
+        a.crash()
+        world.commit({}, OLDER_BROKER, ())
+        b = await Broker(world, "b").start()
+        await b.member.store.maintenance.checkpoint()
+        assert formats_in(world) == (3, {b"LMC3", b"LMI1"})
+
+    run(scenario())
+
+
+def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() -> None:
+    """It has seen the old mark, so it keeps running."""
+
+    class Racing(World):
+        def put(self, name: str, data: bytes) -> None:
+            if name == "cluster" and name in self.objects:
+                self.commit({}, OLDER_BROKER, ())
+            super().put(name, data)
+
+    async def scenario() -> None:
+        a = await Broker(older_cluster(Racing()), "a").start()
+        await a.member.store.maintenance.checkpoint()
+        assert formats_in(a.world) == (3, {b"LMC1"})
+
+    run(scenario())
+
+
+LEAF = "TE1JMQAAAC+/LPpGkpgABKxzZWdtZW50cy9hLzEABAcKkgAJmAQJrHNlZ21lbnRzL2EvMQQFCBSSAAk="
+ROOT = "TE1JMQAAABhna5eKkZoACaRsZWFmO87iB1qXAAoUlAkCAAEA"
+CHECKPOINT = (
+    "TE1DMwAAABWAMUz1lJGWAQEAX84lILYPkaRyb290gJADkwECkZoBBAkUkJDAgMCVmgAJpHJvb3Qkzv1Y8eEBChSUCQIAAgGUBQEA"
+    "AJgECaxzZWdtZW50cy9hLzEEBQgUkgAJkZgECaxzZWdtZW50cy9hLzEEBQgUkgAJkZP7HgA="
+)
+
+
+def test_format_3_can_be_read_for_ever() -> None:
+    """A checkpoint of a trimmed log with two levels of pages."""
+    header, body = formats.decode_checkpoint(b64decode(CHECKPOINT))
+    (log,) = formats.decode_snapshot(b64decode(CHECKPOINT)[body:], header.lanes[0].crc).logs
+    (leaf,) = formats.decode_page(b64decode(ROOT), log.paged.root)
+    _, extent = formats.decode_page(b64decode(LEAF), leaf)
+    assert header.format == 3
+    assert (leaf.object, leaf.next_offset, leaf.earliest_ms, leaf.timestamp_ms) == ("leaf", 9, 10, 20)
+    assert leaf.totals == formats.Totals(size=9, extent_count=2, gap_count=0, object_count=1)
+    assert (extent.first_offset, extent.size, extent.span) == (4, 5, (0, 9))
+    assert [log.paged.first] == log.paged.unerased == [extent]
+    assert log.paged.date_changes == [formats.DateChange(change_ms=-5, now_ms=30, floor_ms=0)]

@@ -15,6 +15,7 @@ from tests.integration.python.test_jobs import filled
 
 import logmq
 from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.link import open_link
 from logmq.api.kafka.requests import METADATA
 from logmq.api.kafka.retry import Retry
 from logmq.client.address import Address
@@ -148,6 +149,30 @@ def test_a_worker_uses_no_forgotten_connection(
             clock.moved_s += job_s
             job.done()
         assert network.forgotten_count == 0
+
+
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
+def test_a_worker_with_a_long_job_uses_no_forgotten_connection(
+    broker: logmq.Broker, name: str, clock: Clock, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Of the idle connections, only the one for which the broker keeps the long job's lock stays open."""
+    links = []
+
+    async def open_and_note(*arguments):
+        links.append(await open_link(*arguments))
+        return links[-1]
+
+    monkeypatch.setattr("logmq.api.kafka.job_links.open_link", open_and_note)
+    filled(broker, name, *[b""] * 5, lock_time=3600)
+    with Network(broker.address, clock, idle_max_s=20) as network, opened(kind, None, network.address) as log:
+        jobs = log.topic(name).jobs(name)
+        long_job = next(jobs)
+        for _ in range(4):
+            clock.moved_s += 60
+            next(jobs).done()
+        assert network.forgotten_count == 0
+        assert [link.is_open for link in links] == [True, False, False, False, True]
+        long_job.done()
 
 
 # -- slow answers ------------------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """Renews the locks of the jobs that workers hold, three times within each lock time.
 
 It must not run on a thread that runs the program's code, which may block for longer than a lock lasts. So it can serve
-the workers of other event loops, of which it only uses `plan` and `held`. While a job holds the GIL, no thread runs at
+the workers of other event loops, of which it only uses `plan` and `state`. While a job holds the GIL, no thread runs at
 all; then the broker renews the locks (`protocols/kafka/kept_locks.py`).
 """
 
@@ -55,6 +55,7 @@ class LockKeeper:
     async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
         interval_s, problem = lock_s / _RENEWALS_PER_LOCK, ""
         with closing(JobLinks(self._cluster)) as links:
+            links.held_tokens = worker.state.held_tokens
             while True:
                 await asyncio.sleep(pause_s)
                 pause_s = interval_s

@@ -128,6 +128,10 @@ class WorkerState:
         """Whether an answer may have left work for `settle`."""
         return bool(self.is_stopped or self._unwanted or self._shorter_locks_ms)
 
+    def held_tokens(self) -> set[int]:
+        """The tokens of the locks of all held jobs."""
+        return {hold.token for hold in list(self.held)}
+
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def new_take(self, topics: Sequence[str], count: int, wait_s: float = 0) -> TakeRequest:

@@ -56,6 +56,7 @@ class JobWorker:
         """Called when the broker has answered, and when the worker stops."""
         self._cluster = cluster
         self.links = links
+        links.held_tokens = self.state.held_tokens
         self._on_end = on_end
         self._keep_locks = keep_locks
         self._loop = asyncio.get_running_loop()
@@ -157,8 +158,6 @@ class JobWorker:
     ) -> list[Hold] | None:
         """Make one attempt. Returns the usable jobs that it has taken, or None if the broker sent none at all."""
         exchange = self.state.begin(outcomes, take)
-        if not self.state.held:  # or the broker may keep locks for these connections
-            self.links.close_stale()
         try:
             response = await self.links.ask(exchange.request, timeout_s, stop)
         except BaseException as error:

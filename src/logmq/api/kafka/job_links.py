@@ -4,12 +4,14 @@ A broker answers the requests of a connection one after the other, and these wai
 has a connection to itself while it is under way, and a worker that does one thing at a time needs only one.
 
 The broker keeps the locks that were taken or renewed on a connection for as long as it is open. So each worker has its
-own connections.
+own connections. One that has been idle for long is not used again, since a proxy may have forgotten it, but it stays
+open while it may keep a lock.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 
@@ -23,6 +25,7 @@ from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.errors import LogMQError
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest, JobsResponse
+from logmq.wire.jobs import Outcome
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(JobsResponse)
@@ -30,6 +33,8 @@ _NOTHING = _ENCODER.encode(JobsRequest("", [], None))
 _UNSUPPORTED = b"\x00\x23"
 """The whole response of a broker that does not know the request."""
 _IDLE_LINKS_MAX = 256
+_TOKENS_MIN = 256
+"""How many locks are noted before those that have ended are forgotten."""
 
 
 class JobLinks:
@@ -41,6 +46,12 @@ class JobLinks:
         self._cluster = cluster
         self._idle: dict[Address, list[KafkaLink]] = {}
         self._busy: set[KafkaLink] = set()
+        self._retired: set[KafkaLink] = set()
+        self._keepers: dict[int, KafkaLink] = {}
+        """By token, the connection on which each recent lock was last taken or renewed."""
+        self.held_tokens: Callable[[], Collection[int]] = tuple
+        """Returns the tokens of the locks that the worker still needs. Each worker that gets these links sets it."""
+        self._prune_at = _TOKENS_MIN
         self._coordinators: dict[str, Address] = {}
         self.reached: dict[str, KafkaLink] = {}
         """For each group, the connection on which its coordinator has answered the last request."""
@@ -52,6 +63,7 @@ class JobLinks:
         self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None = None
     ) -> JobsResponse:
         """Make one attempt at a request. A wait for jobs ends early once `stop` is done. Raises: LogMQError."""
+        self._retire_stale()
         try:
             if (address := self._coordinators.get(request.group)) is not None:
                 return await self._ask(address, request, timeout_s, stop)
@@ -83,19 +95,31 @@ class JobLinks:
     def close(self) -> None:
         """Close all connections, so that the broker keeps no locks for them. The next request opens a new one."""
         self.direct.close()
+        while self._retired:
+            self._retired.pop().close()
         while self._busy:
             self._busy.pop().close()
         while self._idle:
             for link in self._idle.popitem()[1]:
                 link.close()
 
-    def close_stale(self) -> None:
-        """Close the connections that have been idle for too long to be used again."""
+    def _retire_stale(self) -> None:
+        """Stop using the connections that have been idle for too long, and close those that keep no locks."""
+        retired_count = len(self._retired)
         for idle in self._idle.values():
             while idle and idle[0].is_stale:  # the least recently used come first
                 link = idle.pop(0)
                 self.loss_count += not link.is_open
-                link.close()
+                self._retired.add(link)
+        if len(self._retired) == retired_count and len(self._keepers) < self._prune_at:
+            return  # going through all held jobs would cost too much for each request
+
+        held = self.held_tokens()
+        self._keepers = {token: link for token, link in self._keepers.items() if token in held}
+        self._prune_at = _TOKENS_MIN + 2 * len(self._keepers)
+        for link in self._retired.difference(self._keepers.values()):
+            self._retired.remove(link)
+            link.close()
 
     async def _ask(
         self, address: Address, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None
@@ -104,7 +128,11 @@ class JobLinks:
         self._busy.add(link)
         try:
             answer = link.exchange(_key_of(request), 0, _ENCODER.encode(request), timeout_s)
-            response = _decoded(await (answer if stop is None else _ended_by(stop, link, answer, timeout_s)), address)
+            if stop is None:
+                data = await answer
+            else:
+                data = await _ended_by(stop, link, answer, timeout_s)
+            response = _decoded(data, address)
         except BaseException:
             link.close()  # which makes the broker stop waiting for jobs, and keep none that it has sent
             raise
@@ -114,7 +142,13 @@ class JobLinks:
             idle.append(link)
         else:
             link.close()
-        self._coordinators[request.group], self.reached[request.group] = address, link
+        for taken in response.taken:
+            self._keepers[taken.token] = link
+        for ack in request.acks:
+            if ack.outcome is Outcome.EXTEND:
+                self._keepers[ack.token] = link
+        self._coordinators[request.group] = address
+        self.reached[request.group] = link
         return self._checked(response, request.group, address)
 
     def _checked(self, response: JobsResponse, group: str, address: Address) -> JobsResponse:

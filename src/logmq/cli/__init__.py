@@ -5,6 +5,6 @@ shared         options.py, broker_options.py, storage_options.py, passwords.py, 
 serve          broker.py
 produce        input_file.py -> csv_table.py, csv_columns.py -> new_records.py
 consume        source.py, group_position.py -> decoding.py -> messages.py -> formats.py, flat_json.py
-topic, group   details.py, topic_copy.py, group_queues.py; http_calls.py sends their HTTP requests
+topic, group   details.py, topic_copy.py, group_queues.py; http_calls.py and over_text.py send their requests
 top            dashboard.py
 """

@@ -122,22 +122,22 @@ def drop(topic: str) -> bytes:
 
 def commit(group: str, topic: str, partition: int, offset: int) -> bytes:
     """Commit a group's offset."""
-    return b"COMMIT %b %b %b\n" % (_group(group), _target(topic, partition), _offset(offset))
+    return b"COMMIT %b %b %b\n" % (check_group(group), _target(topic, partition), _offset(offset))
 
 
 def committed(group: str, topic: str, partition: int) -> bytes:
     """Ask for a group's committed offset."""
-    return b"COMMITTED %b %b\n" % (_group(group), _target(topic, partition))
+    return b"COMMITTED %b %b\n" % (check_group(group), _target(topic, partition))
 
 
 def group(name: str) -> bytes:
     """Describe a group."""
-    return b"GROUP %b\n" % _group(name)
+    return b"GROUP %b\n" % check_group(name)
 
 
 def forget(group: str) -> bytes:
     """Delete a group and its committed offsets."""
-    return b"FORGET %b\n" % _group(group)
+    return b"FORGET %b\n" % check_group(group)
 
 
 def add_user(name: str, password: str, *, superuser: bool) -> bytes:
@@ -203,7 +203,8 @@ def _offset(offset: Offset) -> bytes:
     return str(check_offset(offset)).encode()
 
 
-def _group(group: str) -> bytes:
+def check_group(group: str) -> bytes:
+    """Encode a group's name, which must be one word. Raises: InvalidGroupName."""
     encoded = group.encode(errors="replace")
     if not 1 <= len(encoded) <= GROUP_NAME_SIZE_MAX or not group.isprintable() or " " in group:
         raise InvalidGroupName(group)

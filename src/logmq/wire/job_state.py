@@ -1,8 +1,10 @@
-"""The states of a job. They are apart from jobs.py so that the command line can name them without loading records."""
+"""The states of jobs, and their counts. They are apart from jobs.py so that the command line need not load records."""
 
 from __future__ import annotations
 
 from enum import StrEnum
+
+from msgspec import Struct
 
 
 class JobState(StrEnum):
@@ -14,3 +16,22 @@ class JobState(StrEnum):
     """It waits for its due time or its next attempt."""
     RUNNING = "running"
     DEAD = "dead"
+
+
+class QueueCounts(Struct, frozen=True):
+    """The fields with which every report of a queue begins, between brokers and over HTTP.
+
+    Brokers send a `QueueReport` as an array, so add new fields at the end of that class, not here.
+    """
+
+    group: str
+    topic: str
+    ready: int
+    """Includes the messages that the queue has not read yet. For those it is an estimate, as some may be delayed."""
+    delayed: int
+    running: int
+    dead: int
+    oldest_ready_ms: int | None
+    """Since when the oldest ready job has been waiting."""
+    next_due_ms: int | None
+    dead_letter_topic: str | None

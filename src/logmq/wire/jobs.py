@@ -27,6 +27,7 @@ from logmq.limits import (
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
+from logmq.wire.job_state import QueueCounts
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
 _JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
@@ -283,20 +284,9 @@ class WorkerReport(Struct, frozen=True, array_like=True):
     """When it took the oldest of its running jobs."""
 
 
-class QueueReport(Struct, frozen=True, array_like=True):
+class QueueReport(QueueCounts, frozen=True, array_like=True):
     """A queue at one moment."""
 
-    group: str
-    topic: str
-    ready: int
-    """Includes the messages that the queue has not read yet. For those it is an estimate, as some may be delayed."""
-    delayed: int
-    running: int
-    dead: int
-    oldest_ready_ms: int | None
-    """Since when the oldest ready job has been waiting."""
-    next_due_ms: int | None
-    dead_letter_topic: str | None
     partitions: list[PartitionProgress]
     workers: list[WorkerReport]
     counters: QueueCounters
@@ -306,7 +296,7 @@ class QueueReport(Struct, frozen=True, array_like=True):
     """See `QueueState.version`."""
     paused: bool = False
     rate_limit: float | None = None
-    priorities: dict[int, int] = {}
+    priorities: dict[int, int] = {}  # noqa: RUF012 - msgspec copies it
     """For each priority other than 0, how many jobs could start now."""
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from itertools import groupby
 from typing import Any
 
@@ -12,7 +11,7 @@ import click
 import msgspec
 from msgspec import UNSET
 
-from logmq.cli import group_queues
+from logmq.cli import group_queues, over_text
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import Target, TopicName, server_option, target_argument
 from logmq.cli.details import count_cell, details_of, end_header, print_transactions
@@ -22,12 +21,10 @@ from logmq.cli.options import OutputFormat, argument, ask_to_delete, format_opti
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.client.connection import GroupDescription
-from logmq.client.errors import ServerError
 from logmq.client.listings import NoListing, listed_groups
-from logmq.client.replies import PartitionSummary
-from logmq.model import TopicPartition
+from logmq.client.requests import check_group
 from logmq.wire.http.groups import (
+    DELETE_GROUP,
     DESCRIBE_GROUP,
     SET_OFFSETS,
     GroupAnswer,
@@ -38,6 +35,7 @@ from logmq.wire.http.groups import (
     OffsetAnswer,
 )
 from logmq.wire.http.queues import DELETE_QUEUE, LIST_QUEUES_OF_GROUP
+from logmq.wire.http.topics import DESCRIBE_TOPIC
 
 
 @click.group(cls=CommandGroup)
@@ -85,8 +83,7 @@ def _listed(server: Address) -> list[dict[str, Any]]:
             for each in over_http(server, listed_groups)
         ]
     except NoListing:
-        with Client(server) as client:
-            return [{"name": each.name, "state": each.state, "members": each.member_count} for each in client.groups()]
+        return over_text.groups(server)
 
 
 @group.command()
@@ -95,32 +92,32 @@ def _listed(server: Address) -> list[dict[str, Any]]:
 @format_option
 def describe(name: str, server: Address, output: OutputFormat) -> None:
     """Show a group's members, offsets and lag, or its queues."""
-    with Client(server) as client:
-        description = client.group(name)
+    check_group(name)
     details = details_of(server, DESCRIBE_GROUP(group=name))
     if details is not None and details.type == "share":
-        _describe_queues(server, description, output)
+        _describe_queues(server, _members_json(details), output)
         return
+    document = over_text.group(server, name) if details is None else _document(details)
     if output is OutputFormat.JSON:
-        print_json(_description_json(description) | ({} if details is None else _details_json(details)))
+        print_json(msgspec.to_builtins(document))
     else:
-        _print_description(description, details)
+        _print_description(document)
     if details is not None and details.damage is not None:
         click.echo(f"committed offsets may be lost or outdated, because {details.damage}", err=True)
 
 
-def _describe_queues(server: Address, description: GroupDescription, output: OutputFormat) -> None:
-    name = description.summary.name
+def _describe_queues(server: Address, document: dict[str, Any], output: OutputFormat) -> None:
+    name = document["name"]
     request = LIST_QUEUES_OF_GROUP(group=name)
     if output is OutputFormat.JSON:
-        print_json(_description_json(description) | {"queues": call(server, request.with_answer(dict))["queues"]})
+        print_json(document | {"offsets": [], "queues": call(server, request.with_answer(dict))["queues"]})
         return
     queues = call(server, request).queues
     click.echo(f"group {name}, queues: {len(queues)}\n")
     group_queues.print_queues(queues)
-    if description.members:
+    if document["readers"]:
         click.echo()
-        _print_members(description)
+        _print_members(document["readers"])
 
 
 for command in group_queues.COMMANDS:
@@ -140,15 +137,17 @@ def seek(name: str, target: Target, offset: str, server: Address) -> None:
     """
     if offset not in {"earliest", "latest"} and not (offset.isascii() and offset.isdigit()):
         raise click.UsageError(f"{offset!r} is not an offset: use a number, earliest or latest")
-    with Client(server) as client:
-        partitions = [one for one in client.describe(target.topic).partitions if target.index in {None, one.index}]
-        if not partitions:
-            raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
-        offsets = {one.index: _offset(target.topic, one, offset) for one in partitions}
-        is_simple = len(offsets) == 1 and not _has_queues(server, name)
-        if is_simple or not _commit_together(server, name, target.topic, offsets):
-            for index, number in offsets.items():
-                client.commit(name, target.topic, number, partition=index)
+    check_group(name)
+    try:
+        topic = call(server, DESCRIBE_TOPIC(topic=target.topic).with_answer(dict))
+    except NoListing:
+        topic = over_text.topic(server, target.topic)
+    partitions = [one for one in topic["partitions"] if target.index in {None, one["partition"]}]
+    if not partitions:
+        raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
+
+    offsets = {one["partition"]: _offset(target.topic, one, offset) for one in partitions}
+    _commit(server, name, target.topic, offsets)
     for index, number in offsets.items():
         click.echo(f"group {name} continues from {number} in {target.topic}/{index}", err=True)
 
@@ -164,38 +163,33 @@ def delete(name: str, topic: str | None, yes: bool, server: Address) -> None:
     if not yes:
         ask_to_delete(what if topic else f"{what} and its committed offsets or queues")
     if topic is None:
-        with Client(server) as client:
-            client.forget(name)
+        over_text.change(server, lambda client: client.forget(name), lambda: DELETE_GROUP(group=name))
     else:
         call(server, DELETE_QUEUE(group=name, topic=topic))
     click.echo(f"deleted {what}", err=True)
 
 
-def _has_queues(server: Address, name: str) -> bool:
-    with suppress(ServerError):  # the group is new, or may not be described
-        details = details_of(server, DESCRIBE_GROUP(group=name))
-        return details is not None and details.type == "share"
-    return False
-
-
-def _offset(topic: str, partition: PartitionSummary, text: str) -> int:
+def _offset(topic: str, partition: Mapping[str, int], text: str) -> int:
     """Turn the text into an offset from the partition's start to its end."""
-    start, end = partition.log_start_offset, partition.high_watermark
+    start = partition["log_start_offset"]
+    end = partition["high_watermark"]
     offset = {"earliest": start, "latest": end}.get(text)
     if offset is None:
         offset = int(text)
         if not start <= offset <= end:
-            raise click.UsageError(f"{topic}/{partition.index} has offsets from {start} to {end}, not {offset}")
+            raise click.UsageError(f"{topic}/{partition['partition']} has offsets from {start} to {end}, not {offset}")
     return offset
 
 
-def _commit_together(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> bool:
-    """Commit the offsets of several partitions, all or none. Returns False if the port has no HTTP to do that."""
+def _commit(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> None:
+    """Commit the offsets of several partitions: all or none, unless the port has no HTTP."""
     body = NewOffsets([NewOffset(topic, index, offset) for index, offset in offsets.items()])
-    with suppress(NoListing):
+    try:
         call(server, SET_OFFSETS(body, group=name))
-        return True
-    return False
+    except NoListing:
+        with Client(server) as client:
+            for index, offset in offsets.items():
+                client.commit(name, topic, offset, partition=index)
 
 
 # -- output ------------------------------------------------------------------------------------------------------------
@@ -218,80 +212,70 @@ def _lag_text(lag: Mapping[str, Any]) -> str:
     return " and ".join(parts) or f"{lag.get('lag', 0):{spec}}"
 
 
-def _print_description(description: GroupDescription, details: GroupAnswer | None) -> None:
-    summary = description.summary
-    lag = "" if details is None else f", lag: {_lag_text(_lag_json(details))}"
-    click.echo(f"group {summary.name}, {summary.state}, members: {summary.member_count}{lag}\n")
-    if description.members:
-        _print_members(description)
+def _print_description(document: dict[str, Any]) -> None:
+    has_units = "lag_bytes" in document
+    lag = f", lag: {_lag_text(document)}" if has_units else ""
+    click.echo(f"group {document['name']}, {document['state']}, members: {document['members']}{lag}\n")
+    if document["readers"]:
+        _print_members(document["readers"])
         click.echo()
-    transactions = [] if details is None else details.open_transactions
+
+    transactions = document.get("open_transactions", [])
     headers = ["TOPIC", "PARTITION", "OFFSET", end_header(transactions), "LAG"]
-    rows: list[Sequence[Cell]] = [
-        (each.topic, each.partition, each.offset, each.high_watermark, each.lag) for each in description.offsets
-    ]
-    if details is not None:
+    if has_units:
         headers.append("UNIT")
-        rows = [_offset_row(each) for each in details.offsets]
+    rows = sorted(map(_offset_row, document["offsets"] + document.get("uncommitted", [])))
     print_table(headers, rows, exact=headers[2:4])
     print_transactions(transactions)
 
 
-def _print_members(description: GroupDescription) -> None:
-    members = [(one.client_id, one.host, shown(one.partitions), one.member_id) for one in description.members]
-    print_table(["CLIENT", "HOST", "READS", "MEMBER"], members)
+def _print_members(readers: Sequence[Mapping[str, Any]]) -> None:
+    rows = [(one["client_id"], one["host"], _shown(one["partitions"]), one["member_id"]) for one in readers]
+    print_table(["CLIENT", "HOST", "READS", "MEMBER"], rows)
 
 
-def _offset_row(each: OffsetAnswer) -> Sequence[Cell]:
-    place = (each.topic, each.partition, each.offset, each.last_stable_offset)
-    if each.lag_bytes is not None:
-        return (*place, each.lag_bytes, "bytes")
-    return (*place, count_cell(each.lag_records, exact=each.lag_records_exact), "messages")
+def _offset_row(each: Mapping[str, Any]) -> tuple[Cell, ...]:
+    place = (each["topic"], each["partition"], each["offset"], each["high_watermark"])
+    if "lag_bytes" not in each:
+        return (*place, each["lag"])
+    if each["lag_bytes"] is not None:
+        return (*place, each["lag_bytes"], "bytes")
+    return (*place, count_cell(each["lag_messages"], exact=each["lag_messages_exact"]), "messages")
 
 
-def shown(partitions: Sequence[TopicPartition]) -> str:
+def _shown(partitions: Sequence[Mapping[str, Any]]) -> str:
     """Ascending partitions in short form: `orders/0-3,7 payments/0`."""
     words = []
-    for topic, group in groupby(partitions, key=lambda each: each.topic):
+    for topic, group in groupby(partitions, key=lambda each: each["topic"]):
         ranges: list[list[int]] = []
         for each in group:
-            if ranges and each.index == ranges[-1][-1] + 1:
-                ranges[-1] = [ranges[-1][0], each.index]
+            if ranges and each["partition"] == ranges[-1][-1] + 1:
+                ranges[-1] = [ranges[-1][0], each["partition"]]
             else:
-                ranges.append([each.index])
+                ranges.append([each["partition"]])
         words.append(f"{topic}/{','.join('-'.join(map(str, one)) for one in ranges)}")
     return " ".join(words) or "-"
 
 
-def _description_json(description: GroupDescription) -> dict[str, object]:
-    summary = description.summary
-    return {
-        "name": summary.name,
-        "state": summary.state,
-        "members": summary.member_count,
-        "readers": [
-            {
-                "member_id": one.member_id,
-                "client_id": one.client_id,
-                "host": one.host,
-                "partitions": [{"topic": each.topic, "partition": each.index} for each in one.partitions],
-            }
-            for one in description.members
-        ],
-        "offsets": [
-            {
-                "topic": each.topic,
-                "partition": each.partition,
-                "offset": each.offset,
-                "high_watermark": each.high_watermark,
-                "lag": each.lag,
-            }
-            for each in description.offsets
-        ],
-    }
+def _members_json(details: GroupAnswer) -> dict[str, Any]:
+    """Clients choose their ids, so these are made safe to print, in the same way as by the text protocol."""
+    readers = [
+        {
+            "member_id": _printable(one.member_id),
+            "client_id": _printable(one.client_id).replace(" ", "_") or "-",
+            "host": one.client_host or "-",
+            "partitions": msgspec.to_builtins(one.partitions),
+        }
+        for one in details.members
+    ]
+    return {"name": details.group, "state": details.state, "members": len(readers), "readers": readers}
 
 
-def _details_json(details: GroupAnswer) -> dict[str, object]:
+def _printable(text: str) -> str:
+    return "".join(letter if letter.isprintable() else "?" for letter in text)
+
+
+def _document(details: GroupAnswer) -> dict[str, Any]:
     offsets = [
         {
             "topic": each.topic,
@@ -306,8 +290,9 @@ def _details_json(details: GroupAnswer) -> dict[str, object]:
         for each in details.offsets
     ]
     return {
+        **_members_json(details),
         "offsets": [each for each in offsets if each["offset"] is not None],
         "uncommitted": [each for each in offsets if each["offset"] is None],
         **_lag_json(details),
-        "open_transactions": msgspec.to_builtins(details.open_transactions),
+        "open_transactions": details.open_transactions,
     }

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from contextlib import suppress
+from typing import Any, cast
 
 import click
 import msgspec
 
+from logmq.cli import over_text
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.details import count_cell, details_of, end_header, print_transactions
@@ -24,12 +26,19 @@ from logmq.cli.options import (
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.cli.topic_copy import convert, copy
 from logmq.client.address import Address
-from logmq.client.blocking import Client
-from logmq.client.connection import TopicDescription
 from logmq.client.listings import NoListing, listed_topics
-from logmq.client.replies import SettingValue
-from logmq.model import INTERNAL_TOPICS, Format
-from logmq.wire.http.topics import DESCRIBE_TOPIC, EMPTY_TOPIC, PartitionAnswer, TopicAnswer
+from logmq.model import Format
+from logmq.wire.http.topics import (
+    ALTER_TOPIC,
+    CREATE_TOPIC,
+    DELETE_TOPIC,
+    DESCRIBE_TOPIC,
+    EMPTY_TOPIC,
+    NewTopic,
+    SettingAnswer,
+    TopicAnswer,
+    TopicChange,
+)
 
 
 @click.group(cls=CommandGroup)
@@ -68,12 +77,7 @@ def _listed(server: Address, *, every: bool) -> list[dict[str, Any]]:
             for t in over_http(server, lambda link: listed_topics(link, internal=every))
         ]
     except NoListing:
-        with Client(server) as client:
-            return [
-                {"name": t.name, "partitions": t.partition_count, "format": t.format}
-                for t in client.topics()
-                if every or t.name not in INTERNAL_TOPICS
-            ]
+        return over_text.topics(server, internal=every)
 
 
 @topic.command()
@@ -97,8 +101,10 @@ def create(
     chosen = dict(settings)
     if stored_as is not None:
         chosen["format"] = stored_as.value
-    with Client(server) as client:
-        client.create(topic, partitions, chosen)
+    others = {name: value for name, value in chosen.items() if name != "format"}
+    format = cast("Format", chosen.get("format", Format.BATCH))  # the broker checks it
+    body = NewTopic(topic, partitions, format, {**others})
+    over_text.change(server, lambda client: client.create(topic, partitions, chosen), lambda: CREATE_TOPIC(body))
     click.echo(f"created topic {topic}", err=True)
     _report_ignored(chosen)
 
@@ -109,13 +115,12 @@ def create(
 @format_option
 def describe(topic: str, server: Address, output: OutputFormat) -> None:
     """Show a topic's settings, partitions and open transactions."""
-    with Client(server) as client:
-        description = client.describe(topic)
     details = details_of(server, DESCRIBE_TOPIC(topic=topic))
+    document = over_text.topic(server, topic) if details is None else _document(details)
     if output is OutputFormat.JSON:
-        print_json(_description_json(description) | ({} if details is None else _details_json(details)))
+        print_json(msgspec.to_builtins(document))
     else:
-        _print_description(description, details)
+        _print_description(document)
 
 
 @topic.command()
@@ -135,8 +140,10 @@ def alter(
     chosen = dict(settings) | dict.fromkeys(reset, "default")
     if partitions is None and not chosen:
         raise click.UsageError("nothing to change: give --set, --reset or --partitions")
-    with Client(server) as client:
-        client.alter(topic, partitions, chosen)
+    body = TopicChange(partitions, {**chosen})
+    over_text.change(
+        server, lambda client: client.alter(topic, partitions, chosen), lambda: ALTER_TOPIC(body, topic=topic)
+    )
     click.echo(f"altered topic {topic}", err=True)
     _report_ignored(chosen)
 
@@ -153,8 +160,7 @@ def delete(topic: str, yes: bool, server: Address) -> None:
     """Permanently delete a topic and all its messages."""
     if not yes:
         ask_to_delete(f"topic {topic} with all its messages")
-    with Client(server) as client:
-        client.drop(topic)
+    over_text.change(server, lambda client: client.drop(topic), lambda: DELETE_TOPIC(topic=topic))
     click.echo(f"deleted topic {topic}", err=True)
 
 
@@ -193,69 +199,59 @@ def _print_list(topics: Sequence[dict[str, Any]]) -> None:
     print_table(headers, rows)
 
 
-def _print_description(description: TopicDescription, details: TopicAnswer | None) -> None:
-    compacted = ", compacted" if details is not None and details.compacted else ""
-    click.echo(f"topic {description.name}, format {description.format}{compacted}\n")
-    settings = [(each.name, _shown(each), each.origin) for each in description.settings]
+def _print_description(document: dict[str, Any]) -> None:
+    compacted = ", compacted" if document.get("compacted") else ""
+    click.echo(f"topic {document['name']}, format {document['format']}{compacted}\n")
+    settings = [(name, _shown(name, one["value"]), one["from"]) for name, one in document["settings"].items()]
     if settings:
         print_table(["SETTING", "VALUE", "FROM"], settings)
         click.echo()
     else:
         click.echo("settings are shown only to users with the permission describe_configs", err=True)
-    transactions = [] if details is None else details.open_transactions
+
+    partitions = document["partitions"]
+    transactions = document.get("open_transactions", [])
     headers = ["PARTITION", "LOG START OFFSET", end_header(transactions), "SIZE", "SEGMENTS"]
-    rows: list[Sequence[Cell]] = [
-        (each.index, each.log_start_offset, each.high_watermark, each.size_bytes, each.segment_count)
-        for each in description.partitions
-    ]
-    if details is not None:
+    fields = ["partition", "log_start_offset", "high_watermark", "size_bytes", "segment_count"]
+    rows = [[one[field] for field in fields] for one in partitions]
+    if "messages" in partitions[0]:
         headers.append("MESSAGES")
-        rows = [_partition_row(each) for each in details.partitions]
+        for row, one in zip(rows, partitions, strict=True):
+            row.append(count_cell(one["messages"], exact=one["messages_exact"]))
     print_table(headers, rows, exact=headers[1:3])
     print_transactions(transactions)
 
 
-def _partition_row(each: PartitionAnswer) -> Sequence[Cell]:
-    messages = count_cell(each.record_count, exact=each.record_count_exact)
-    return each.partition, each.log_start_offset, each.last_stable_offset, each.size_bytes, each.segment_count, messages
-
-
-def _shown(setting: SettingValue) -> str:
+def _shown(name: str, value: int | str | None) -> str:
     """A value as a user would write it, with its unit."""
     from logmq.config import TOPIC_SETTINGS  # noqa: PLC0415 - a list of topics needs no settings
 
-    value, known = _value(setting), TOPIC_SETTINGS.get(setting.name)
-    return known.kind.show(value) if known is not None and isinstance(value, int) else setting.value
+    if name in TOPIC_SETTINGS and isinstance(value, int):
+        return TOPIC_SETTINGS[name].kind.show(value)
+    return "none" if value is None else str(value)
 
 
-def _value(setting: SettingValue) -> int | str | None:
-    """A setting's value: a number, a word, or None for no limit."""
-    if setting.value.isascii() and setting.value.isdigit():
-        return int(setting.value)
-    return None if setting.value == "none" else setting.value
+def _settings_json(settings: Sequence[SettingAnswer]) -> dict[str, object]:
+    """The settings that have an effect, with plain numbers instead of units."""
+    from logmq.config import TOPIC_SETTINGS  # noqa: PLC0415
+    from logmq.config.ignored_settings import IGNORED_SETTINGS  # noqa: PLC0415
+
+    found: dict[str, object] = {}
+    for one in settings:
+        value = one.value
+        with suppress(KeyError, ValueError):  # a newer broker may have other settings and values
+            value = TOPIC_SETTINGS[one.name].kind.parse(value)
+        text = "none" if value in (None, "") else str(value)
+        if one.name not in IGNORED_SETTINGS:
+            found[one.name] = {"value": over_text.setting_value(text), "from": one.source}
+    return found
 
 
-def _description_json(description: TopicDescription) -> dict[str, object]:
+def _document(details: TopicAnswer) -> dict[str, Any]:
     return {
-        "name": description.name,
-        "format": description.format,
-        "settings": {each.name: {"value": _value(each), "from": each.origin} for each in description.settings},
-        "partitions": [
-            {
-                "partition": each.index,
-                "log_start_offset": each.log_start_offset,
-                "high_watermark": each.high_watermark,
-                "size_bytes": each.size_bytes,
-                "segment_count": each.segment_count,
-            }
-            for each in description.partitions
-        ],
-    }
-
-
-def _details_json(details: TopicAnswer) -> dict[str, object]:
-    return {
-        "compacted": details.compacted,
+        "name": details.name,
+        "format": details.format,
+        "settings": _settings_json(details.settings),
         "partitions": [
             {
                 "partition": each.partition,
@@ -270,5 +266,6 @@ def _details_json(details: TopicAnswer) -> dict[str, object]:
             }
             for each in details.partitions
         ],
-        "open_transactions": msgspec.to_builtins(details.open_transactions),
+        "compacted": details.compacted,
+        "open_transactions": details.open_transactions,
     }

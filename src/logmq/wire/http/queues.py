@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from logmq.limits import HTTP_PAGE_GROUPS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
-from logmq.wire.job_state import JobState
+from logmq.wire.job_state import JobState, QueueCounts
 
 
 class QueuesQuery(Query, frozen=True):
@@ -21,7 +21,7 @@ class QueuesQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="queues in one page")] = HTTP_PAGE_GROUPS_MAX
 
 
-class QueueLine(Struct, frozen=True):
+class QueueLine(QueueCounts, frozen=True):
     """A queue in a list, with the number of its jobs in each state.
 
     `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
@@ -29,15 +29,6 @@ class QueueLine(Struct, frozen=True):
     `paused` hands out no jobs, and `rate_limit` is how many may start per second.
     """
 
-    group: str
-    topic: str
-    ready: int
-    delayed: int
-    running: int
-    dead: int
-    oldest_ready_ms: int | None
-    next_due_ms: int | None
-    dead_letter_topic: str | None
     worker_count: int
     problems: list[str]
     paused: bool

@@ -66,8 +66,8 @@ class LostEtcd(Campaign):
                         machine.link.loses_transactions = True
             self.world = self.random.choice([older, empty_etcd(self.world, identity)])
             await self._recover()
-            self.ledger.refused.clear()  # a recovery may adopt the last objects of a dead broker
         await asyncio.sleep(self._length_s / 2)
+        self.ledger.refused.clear()  # a recovery may adopt the last objects of a dead broker
 
     async def _recover(self) -> None:
         """The operator repeats the command until it, or a starting broker, has succeeded."""

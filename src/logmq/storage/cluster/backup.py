@@ -10,7 +10,6 @@ a complete backup at all times. restoring.py turns it into the object store of a
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -51,7 +50,6 @@ from logmq.storage.cluster.takeover import load
 from logmq.storage.cluster.view import announced
 
 _FIRST_FORMAT_WITH_HOLDS = 3
-_COPIES_AT_ONCE = 8
 _RETRY_TIME_S = 60.0
 
 
@@ -130,22 +128,14 @@ async def _reached(objects: Objects, heads: Mapping[int, Head]) -> set[str]:
 
 
 async def _copy(source: Objects, target: Objects, names: Iterable[str], done: BackedUp) -> None:
-    waiting = iter(sorted(names))
+    async def copy(name: str) -> None:
+        try:
+            parts = await answered_within(_RETRY_TIME_S, partial(read_whole, source, name))
+        except ObjectMissing:
+            done.missing.append(name)
+            return
+        await answered_within(_RETRY_TIME_S, partial(target.put, name, *parts))
+        done.copied_count += 1
+        done.copied_size += sum(map(len, parts))
 
-    async def work() -> None:
-        for name in waiting:
-            try:
-                parts = await answered_within(_RETRY_TIME_S, partial(read_whole, source, name))
-            except ObjectMissing:
-                done.missing.append(name)
-                continue
-            await answered_within(_RETRY_TIME_S, partial(target.put, name, *parts))
-            done.copied_count += 1
-            done.copied_size += sum(map(len, parts))
-
-    workers = [asyncio.create_task(work()) for _ in range(_COPIES_AT_ONCE)]
-    try:
-        await asyncio.gather(*workers)
-    finally:
-        for worker in workers:
-            worker.cancel()
+    await for_each(sorted(names), copy)

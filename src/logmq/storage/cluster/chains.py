@@ -12,7 +12,6 @@ spans several lanes counts for all of them or for none, since it may hold an ato
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -23,10 +22,9 @@ from logmq.errors import StartupError
 from logmq.limits import CLUSTER_OBJECTS_IN_FLIGHT
 from logmq.storage.cluster.acknowledged import Note
 from logmq.storage.cluster.formats import CHECKPOINTS, WAL, Head, MalformedObject, Section
+from logmq.storage.cluster.parallel import for_each
 from logmq.storage.cluster.services.services import ObjectMissing, Objects
 from logmq.storage.cluster.takeover import CheckpointReader, sections_of
-
-_READS_AT_ONCE = 32
 
 
 class _Commit(NamedTuple):
@@ -148,9 +146,7 @@ async def _add_commits(objects: Objects, lanes: defaultdict[int, _Traces]) -> No
             for section in sections:
                 lanes[section.lane].add_section(section, name)
 
-    names = await _own_names(objects, WAL)
-    for start in range(0, len(names), _READS_AT_ONCE):
-        await asyncio.gather(*map(add, names[start : start + _READS_AT_ONCE]))
+    await for_each(await _own_names(objects, WAL), add)
 
 
 async def _add_checkpoints(objects: Objects, lanes: defaultdict[int, _Traces]) -> None:

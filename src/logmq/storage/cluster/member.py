@@ -105,6 +105,7 @@ class ClusterMember:
         meta.on_drop(self._kicked.set)
 
     def _stop_writing(self) -> None:
+        self.store.pipeline.give_up()  # not refused: the recovery may have adopted what is waiting
         self.store.lose_presence()
 
     def _count_repeated_put(self) -> None:

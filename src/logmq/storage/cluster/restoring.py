@@ -145,10 +145,14 @@ async def _recover(
             )
         return found, await _log_ends(objects, found.heads)
 
-    await _wait_for_leases(keys, 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S)
+    # Until the claim, brokers can join an etcd that is not outdated. So each wait is followed by another look.
+    timeout_s = 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S
+    await _wait_for_leases(keys, timeout_s)
     await fencing.check_unused(objects)
+    await _wait_for_leases(keys, timeout_s)
     await examine(await keys.under(""))
     claim = await fencing.take_over(keys, objects)
+    await _wait_for_leases(keys, timeout_s)
     stored = await keys.under("")
     found, log_ends = await examine(stored)
     _report_logs_without_topic(found.values, log_ends)

@@ -58,11 +58,12 @@ def test_record_cannot_inject_events(values: str) -> None:
 
 def test_first_event_only_sets_the_id() -> None:
     """An EventSource that is disconnected before the first record resumes from where it started."""
-    begin = unchunked(SERVER_SENT_EVENTS.begin("41", 0))
+    begin = unchunked(SERVER_SENT_EVENTS.begin("41", None))
     assert events_of(begin) == []
     assert b"\nid: 41\n" in begin
     assert events_of(begin + unchunked(SERVER_SENT_EVENTS.problem(problem_of(InvalidInput("x")))))[0].id == "41"
     assert unchunked(SERVER_SENT_EVENTS.begin("41", 7)) == begin + b"id: 41@7\n\n"
+    assert unchunked(SERVER_SENT_EVENTS.begin("41", 0)) == begin + b"id: 41@0\n\n"
 
 
 def test_other_events_have_names() -> None:

@@ -20,7 +20,7 @@ from tests.unit.storage.cluster.recoveries import (
     write,
 )
 
-from logmq.errors import LogMQError, StartupError, Unavailable
+from logmq.errors import StartupError, Unavailable
 from logmq.storage.cluster.acknowledged import is_outdated
 from logmq.storage.cluster.identity import ForeignObjects
 from logmq.storage.engine import Appended
@@ -80,7 +80,7 @@ def test_a_frozen_broker_and_its_etcd_stay_out() -> None:
         call = a.member.store.append([append(T[0], b"late")])
         await recover(empty_etcd(a.world))
         a.link.thaw()
-        assert isinstance((await call)[0], LogMQError)
+        assert isinstance((await call)[0], Unavailable)
         with pytest.raises(Unavailable):
             await a.create("late")
         a.crash()
@@ -131,5 +131,23 @@ def test_a_broker_stops_when_etcd_goes_back_under_it(change: str) -> None:
         assert a.member.store.bounds(T[0]).log_start_offset == 0
         await a.member.close()
         assert await is_outdated(a.link, LinkObjects(a.link))
+
+    run(scenario())
+
+
+def test_no_heads_are_replaced_under_a_broker_that_joins_during_a_recovery() -> None:
+    """etcd was not outdated, so the broker could start. It then misses both the question and the claim."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        a.crash()
+        recovering = asyncio.ensure_future(recover(a.world))
+        await asyncio.sleep(1)
+        b = await serve(a.world, "b")
+        b.link.freeze()
+        with pytest.raises(StartupError, match="stop all of them"):
+            await recovering
+        b.link.thaw()
+        await write(b, "new")
 
     run(scenario())

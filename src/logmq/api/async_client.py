@@ -700,4 +700,7 @@ class AsyncTransaction(TransactionBlock):
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         draft = self._end()
-        await (self._session().transactions.commit(draft) if error is None else draft.discard(error))
+        if error is None:
+            await self._session().transactions.commit(draft)
+        else:
+            await draft.discard(error)

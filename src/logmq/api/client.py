@@ -195,7 +195,8 @@ class Topic(TopicHandle[T]):
 
         A compacted topic has an index for this; other topics are scanned from their end. Raises `UnknownTopic`.
         """
-        raw_key, runner = bytes_of(key, "key"), self._runner()
+        raw_key = bytes_of(key, "key")
+        runner = self._runner()
         return self._typed(runner.call(runner.session.admin.get(self.name, raw_key)))
 
     def read(

@@ -62,7 +62,9 @@ class JobInfo(Generic[T_co]):
     message: Record[T_co] | None
 
     def _typed(self, codec: ValueCodec) -> JobInfo[Any]:
-        return self if self.message is None else replace(self, message=codec.typed(self.message))
+        if self.message is None:
+            return self
+        return replace(self, message=codec.typed(self.message))
 
 
 @dataclass(frozen=True, slots=True)

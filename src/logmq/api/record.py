@@ -11,7 +11,8 @@ from msgspec import Struct
 T_co = TypeVar("T_co", covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_TIME_MIN_MS, _TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999
+_TIME_MIN_MS = -62_135_596_800_000
+_TIME_MAX_MS = 253_402_300_799_999
 
 
 class Receipt(NamedTuple):
@@ -55,7 +56,9 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
     @property
     def key(self) -> str | None:
         """The key as text, or `None`. Invalid UTF-8 is decoded with `surrogateescape`; `raw_key` has the bytes."""
-        return None if self.raw_key is None else self.raw_key.decode("utf-8", "surrogateescape")
+        if self.raw_key is None:
+            return None
+        return self.raw_key.decode("utf-8", "surrogateescape")
 
     @property
     def headers(self) -> dict[str, str | None]:
@@ -73,7 +76,9 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
         return self.topic, self.partition, self.offset, self.raw_key, value, self.raw_headers, self.timestamp_ms
 
     def __eq__(self, other: object) -> bool:
-        return self._contents() == other._contents() if isinstance(other, Record) else NotImplemented
+        if isinstance(other, Record):
+            return self._contents() == other._contents()
+        return NotImplemented
 
     def __hash__(self) -> int:
         return hash((self.topic, self.partition, self.offset))

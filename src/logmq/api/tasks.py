@@ -45,7 +45,8 @@ class Changes:
 
     def notify(self) -> None:
         """Wake all waiters, so that they check their conditions again."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for waiter in waiting:
             if not waiter.done():
                 waiter.set_result(None)

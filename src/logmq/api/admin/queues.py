@@ -94,7 +94,8 @@ class QueueAdmin:
 
     async def delete(self) -> None:
         """Delete the queue."""
-        request, describe = DELETE_QUEUE(**self._queue), DESCRIBE_QUEUE(**self._queue)
+        request = DELETE_QUEUE(**self._queue)
+        describe = DESCRIBE_QUEUE(**self._queue)
         with self._unknown_as_queue():
             await self._admin.caller(f"delete {self._name}").call_once(request, describe, UnknownQueue, UnknownGroup)
 

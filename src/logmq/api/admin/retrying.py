@@ -15,7 +15,8 @@ from logmq.wire.http.topics import TopicAnswer
 
 A = TypeVar("A")
 
-_MISSING, _HIDDEN = -1, -2
+_MISSING = -1
+_HIDDEN = -2
 
 
 class RetryingCaller:
@@ -47,7 +48,9 @@ class RetryingCaller:
         `repeated` are the errors with which the broker refuses to do it twice. It also raises them if there was nothing
         to do in the first place, so the thing is looked up with `describe` before the first attempt.
         """
-        retry, deletes, before = self._retry, request.method == "DELETE", None
+        retry = self._retry
+        deletes = request.method == "DELETE"
+        before = None
 
         async def attempt(timeout_s: float) -> None:
             nonlocal before

@@ -145,7 +145,8 @@ class Admin:
 
     async def seek_group(self, group: str, topic: str, to: object, partition: int | None) -> None:
         """Set a group's offsets."""
-        group, position = group_name(group), positions.parse(to, "to", self._now_ms())
+        group = group_name(group)
+        position = positions.parse(to, "to", self._now_ms())
         if partition is not None:
             partition = check_count(partition, "partition")
         extent = await positions.extent_of(self._cluster, topic_name(topic), partition)
@@ -164,7 +165,8 @@ class Admin:
 def record_of(topic: str, found: RecordAnswer) -> Record[Any]:
     """A record that came over HTTP, with bytes as its value."""
     headers = tuple([(one.name, bytes_of(one.value)) for one in found.headers])
-    value, key = bytes_of(found.value), bytes_of(found.key)
+    value = bytes_of(found.value)
+    key = bytes_of(found.key)
     return Record(topic, found.partition, found.offset, value, key, headers, found.timestamp_ms, found.offset + 1)
 
 

@@ -74,7 +74,8 @@ def _union(decoders: list[msgspec.json.Decoder[Any]]) -> Conversions:
     """A value becomes the first of the types that keep the most of its fields."""
 
     def decode(raw: bytes) -> Any:
-        values, reasons = [], []
+        values = []
+        reasons = []
         for decoder in decoders:
             try:
                 values.append(decoder.decode(raw))

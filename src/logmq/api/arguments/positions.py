@@ -15,7 +15,8 @@ from logmq.client.address import Address
 from logmq.client.records import offset_at
 from logmq.errors import OffsetOutOfRange, UnknownPartition
 
-_LATEST, _EARLIEST = -1, -2
+_LATEST = -1
+_EARLIEST = -2
 _ENDS = ("earliest", "latest")
 _FORMS = '"earliest", "latest", an offset, -10 for the last ten messages, a datetime or a timedelta'
 
@@ -107,7 +108,8 @@ async def resolve(cluster: ClusterClient, extent: ReadRange, position: Parsed, *
 
 
 def _within(extent: ReadRange, index: int, offset: Offset, *, exact: bool) -> int:
-    start, end = extent.starts[index], extent.ends[index]
+    start = extent.starts[index]
+    end = extent.ends[index]
     if isinstance(offset, str):
         return start if offset == "earliest" else end
     if exact and not start <= offset <= end:

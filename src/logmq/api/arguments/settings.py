@@ -49,7 +49,13 @@ def _parse_several(text: str) -> list[Address]:
 
 
 def _login(in_address: Login | None, user: str | None, password: str | None) -> Login | None:
-    name = checked(user, str, "user") if user is not None else in_address.user if in_address else os.environ.get(USER)
+    name: str | None
+    if user is not None:
+        name = checked(user, str, "user")
+    elif in_address:
+        name = in_address.user
+    else:
+        name = os.environ.get(USER)
     if not name:
         if password is not None:
             raise ValueError(f"a password needs a user: pass user=, or set {USER}")

@@ -51,19 +51,28 @@ class ValueCodec:
         if key is None:
             key_size = NULL
         else:
-            if type(key) is not bytes:
-                key = key.encode("utf-8", "surrogateescape") if type(key) is str else bytes_of(key, "key")
+            # The usual types are tested here, since a call for each message would slow `send_many` down.
+            if type(key) is str:
+                key = key.encode("utf-8", "surrogateescape")
+            elif type(key) is not bytes:
+                key = bytes_of(key, "key")
             key_size = VARINTS[len(key)]
+
         if value is None:
-            value, value_size = b"", NULL
+            value = b""
+            value_size = NULL
         else:
             if type(value) is not bytes or not self.is_raw:
                 value = self._encode(value)
             value_size = VARINTS[len(value)]
-        body = b"".join((key_size, key or b"", value_size, value, b"\x00" if headers is None else _headers(headers)))
+
+        encoded_headers = b"\x00" if headers is None else _headers(headers)
+        body = b"".join((key_size, key or b"", value_size, value, encoded_headers))
+
         if partition is not None:
             partition = check_count(partition, "partition")
-        return Outgoing(owner, 0, key, body, now_ms if timestamp is None else _ms(timestamp), partition)
+        time_ms = now_ms if timestamp is None else _ms(timestamp)
+        return Outgoing(owner, 0, key, body, time_ms, partition)
 
     def encode(self, value: Any) -> bytes:
         """A value of the topic's type as bytes. Raises: TypeError, ValueError."""
@@ -99,7 +108,9 @@ def group_name(name: object) -> str:
 
 def bytes_of(value: object, name: str) -> bytes:
     """A key or a header's value. Text that `Record` has escaped becomes the same bytes again. Raises: TypeError."""
-    return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else payload_bytes(value, name)
+    if isinstance(value, str):
+        return value.encode("utf-8", "surrogateescape")
+    return payload_bytes(value, name)
 
 
 def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object, priority: object) -> Any:
@@ -158,8 +169,12 @@ def _headers(headers: object) -> bytes:
     pieces = [VARINTS[len(pairs)]]
     for name, value in pairs:
         raw_name = checked(name, str, "a header's name").encode()
-        raw = None if value is None else bytes_of(value, f"header {name!r}")
-        pieces += VARINTS[len(raw_name)], raw_name, NULL if raw is None else VARINTS[len(raw)], raw or b""
+        pieces += VARINTS[len(raw_name)], raw_name
+        if value is None:
+            pieces.append(NULL)
+        else:
+            raw = bytes_of(value, f"header {name!r}")
+            pieces += VARINTS[len(raw)], raw
     return b"".join(pieces)
 
 

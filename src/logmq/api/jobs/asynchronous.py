@@ -196,9 +196,11 @@ class AsyncWorker:
         The list is empty after `timeout` seconds without a job, and after `interrupt` or `close`. `topics` replaces the
         worker's topics for this call. The errors are those of `AsyncTopic.jobs`.
         """
-        handle, codecs = self._handle, self._codecs if topics is None else codecs_of(topics)
-        arguments = list(codecs), job_count(count, "count", 1), wait_seconds(timeout)
-        while holds := await handle.worker.take(*arguments):
+        handle = self._handle
+        codecs = self._codecs if topics is None else codecs_of(topics)
+        count = job_count(count, "count", 1)
+        wait_s = wait_seconds(timeout)
+        while holds := await handle.worker.take(list(codecs), count, wait_s):
             if jobs := handle.jobs(AsyncJob, holds, codecs):
                 return jobs
         return []

@@ -144,7 +144,8 @@ class Jobs(Generic[T]):
 
     def __del__(self) -> None:
         with suppress(ClientClosed, AttributeError):  # the constructor may have failed
-            runner, worker = self._handle.runner, self._handle.worker
+            runner = self._handle.runner
+            worker = self._handle.worker
             if runner.can_wait and not worker.state.is_stopped:
                 runner.call(worker.stop(is_hurried=True))  # the statement after the loop finds the jobs given back
             else:
@@ -177,9 +178,11 @@ class Worker:
         The list is empty after `timeout` seconds without a job, and after `interrupt` or `close`. `topics` replaces the
         worker's topics for this call. The errors are those of `Topic.jobs`.
         """
-        handle, codecs = self._handle, self._codecs if topics is None else codecs_of(topics)
-        arguments = list(codecs), job_count(count, "count", 1), wait_seconds(timeout)
-        while holds := handle.runner.call(handle.worker.take(*arguments)):
+        handle = self._handle
+        codecs = self._codecs if topics is None else codecs_of(topics)
+        count = job_count(count, "count", 1)
+        wait_s = wait_seconds(timeout)
+        while holds := handle.runner.call(handle.worker.take(list(codecs), count, wait_s)):
             if jobs := handle.jobs(Job, holds, codecs):
                 return jobs
         return []

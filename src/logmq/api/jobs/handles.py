@@ -35,8 +35,12 @@ _DROPPED = "the program dropped the job without acknowledging it; use `with job:
 
 def work_plan(group: str, name: str | None, lock_time: Duration | None) -> WorkPlan:
     """Check the arguments that all workers have. Raises: TypeError, ValueError, RequestError."""
-    check_worker(name := process_name() if name is None else checked(name, str, "name"))
-    lock_ms = None if lock_time is None else duration_ms(lock_time, "lock_time", JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    if name is None:
+        name = process_name()
+    check_worker(checked(name, str, "name"))
+    lock_ms = None
+    if lock_time is not None:
+        lock_ms = duration_ms(lock_time, "lock_time", JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
     return WorkPlan(group_name(group), name, lock_ms)
 
 
@@ -145,7 +149,8 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         raise TypeError("a job cannot be pickled, since it belongs to its worker; pass job.value instead")
 
     def __del__(self) -> None:
-        hold, handle = self._hold, self._handle
+        hold = self._hold
+        handle = self._handle
         if hold is not None and hold.ack is None and handle.worker.plan.topics:
             with suppress(ClientClosed):
                 handle.submit(hold.decide(Outcome.RETRY, None, _DROPPED))
@@ -154,13 +159,20 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
         """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        hold, text = self._hold, "" if reason == "" else reason_text(reason)
-        if hold.ack is not None and (hold.ack.outcome is not outcome or (hold.is_answered and hold.error is None)):
+        hold = self._hold
+        text = "" if reason == "" else reason_text(reason)
+
+        # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
+        is_accepted = hold.is_answered and hold.error is None
+        if hold.ack is not None and (hold.ack.outcome is not outcome or is_accepted):
             why = hold.given_up_because and f", since {hold.given_up_because}"
             raise ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
         hold.is_awaited = checked(wait, bool, "wait")
-        send = self._handle.acknowledge if wait else self._handle.submit
-        send(hold.decide(outcome, delay_ms, text))
+        hold.decide(outcome, delay_ms, text)
+        if wait:
+            self._handle.acknowledge(hold)
+        else:
+            self._handle.submit(hold)
         return wait
 
     def _end_block(self, error: BaseException | None) -> bool:
@@ -171,12 +183,13 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         if hold.ack is not None:
             return False
         if error is None:
-            return self._decide(Outcome.DONE, True)
+            return self._decide(Outcome.DONE, wait=True)
         with suppress(ClientClosed):
             if isinstance(error, Exception):
-                return self._decide(Outcome.RETRY, True, None, error)
+                return self._decide(Outcome.RETRY, wait=True, reason=error)
             is_ctrl_c = isinstance(error, KeyboardInterrupt) or self._handle.worker.is_ctrl_c()
-            self._decide(Outcome.RETURN if is_ctrl_c else Outcome.RETRY, False, 0, error)
+            outcome = Outcome.RETURN if is_ctrl_c else Outcome.RETRY
+            self._decide(outcome, wait=False, delay=0, reason=error)
         return False
 
     def _not_confirmed(self, error: LogMQError) -> None:

@@ -53,7 +53,8 @@ class LockKeeper:
         await self._tasks.cancel()
 
     async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
-        interval_s, problem = lock_s / _RENEWALS_PER_LOCK, ""
+        interval_s = lock_s / _RENEWALS_PER_LOCK
+        problem = ""
         with closing(JobLinks(self._cluster)) as links:
             links.held_tokens = worker.state.held_tokens
             while True:
@@ -65,16 +66,19 @@ class LockKeeper:
                 except LogMQError as error:
                     if is_transient(error):
                         pause_s = min(interval_s, _RETRY_S)
-                    elif problem != (problem := str(error)):
+                    elif str(error) != problem:  # each problem is logged once
+                        problem = str(error)
                         _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
 
     async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
         by_lock: dict[tuple[str, int, int], list[Hold]] = {}
         for hold in [one for one in list(worker.state.held) if one.error is None]:
             by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
-        parts, timeout_s = list(by_lock.values()), min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
+        parts = list(by_lock.values())
+        timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:
-            parts = await self._extend(links, worker, parts[:JOBS_TAKEN_MAX], timeout_s) + parts[JOBS_TAKEN_MAX:]
+            refused = await self._extend(links, worker, parts[:JOBS_TAKEN_MAX], timeout_s)
+            parts = refused + parts[JOBS_TAKEN_MAX:]
 
     async def _extend(
         self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], timeout_s: float
@@ -103,5 +107,6 @@ class LockKeeper:
 
 
 def _extension(part: list[Hold]) -> Ack:
-    first, offsets = part[0], [one.record.offset for one in part]
+    first = part[0]
+    offsets = [one.record.offset for one in part]
     return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms)

@@ -42,7 +42,8 @@ def with_traceback(summary: str, entries: Iterable[str]) -> str:
     if sum(map(len, parts)) > JOB_REASON_SIZE_MAX:
         parts = [part if len(part) <= _PART_SIZE_MAX else f"{part[: _PART_SIZE_MAX - 4]}...\n" for part in parts]
     if sum(map(len, parts)) > JOB_REASON_SIZE_MAX:
-        first, start = parts[0] + _OMISSION, len(parts)
+        first = parts[0] + _OMISSION
+        start = len(parts)
         size_left = JOB_REASON_SIZE_MAX - len(first)
         while (size_left := size_left - len(parts[start - 1])) >= 0:
             start -= 1
@@ -52,7 +53,8 @@ def with_traceback(summary: str, entries: Iterable[str]) -> str:
 
 def awaited_frames(task: asyncio.Task[Any]) -> list[str]:
     """The formatted frames of the coroutines that a task's own coroutine awaits."""
-    frames, awaited = [], getattr(task.get_coro(), "cr_await", None)
+    frames = []
+    awaited = getattr(task.get_coro(), "cr_await", None)
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         frames.append((frame, frame.f_lineno))
         awaited = getattr(awaited, "cr_await", None)

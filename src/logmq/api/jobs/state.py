@@ -79,7 +79,7 @@ class Hold(Struct, eq=False):
         return self
 
     def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
-        """As `decide`, for a job that the program is still working on."""
+        """Set the outcome of a job that the program is still working on, unless it has one, and note why."""
         if self.ack is None:
             self.given_up_because = because
         return self.decide(outcome, delay_ms, reason)

@@ -57,7 +57,8 @@ def encode_batch(
     bodies: Sequence[bytes], times_ms: Sequence[int], producer: ClientProducer, sequence: int, *, transactional: bool
 ) -> bytes:
     """A batch of records. A body is a record's key, value and headers, encoded."""
-    count, first_ms = len(bodies), times_ms[0]
+    count = len(bodies)
+    first_ms = times_ms[0]
     if count == 1:
         pieces = [VARINTS[len(_FIRST_HEAD) + len(bodies[0])], _FIRST_HEAD, bodies[0]]
     else:
@@ -65,7 +66,8 @@ def encode_batch(
         heads = list(map(add, map(after_size.__getitem__, times_ms), map(VARINTS.__getitem__, range(count))))
         pieces = [b""] * (3 * count)
         pieces[0::3] = map(VARINTS.__getitem__, map(add, map(len, heads), map(len, bodies)))
-        pieces[1::3], pieces[2::3] = heads, bodies
+        pieces[1::3] = heads
+        pieces[2::3] = bodies
     return batch_of(
         body=b"".join(pieces),
         base_offset=0,
@@ -146,45 +148,54 @@ def _is_of_plain_topic(first: Record[Any], header: BatchHeader) -> bool:
     return first.next_offset - header.base_offset == frames.HEADER_SIZE + len(first.value)
 
 
-def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912
+def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912, PLR0915
     """The records of an uncompressed batch. Varints of one and two bytes, which most are, are decoded in line."""
     topic, partition, cursor_id = source
-    base_offset, base_ms = header.base_offset, header.base_timestamp_ms
+    base_offset = header.base_offset
+    base_ms = header.base_timestamp_ms
     records: list[Record[Any]] = []
     at = 0
     for _ in range(header.record_count):
         while body[at] >= 0x80:  # the record's size
             at += 1
         if (number := body[at + 2]) < 0x80 and not number & 1:  # after the attributes
-            time_ms, at = base_ms + (number >> 1), at + 3
+            time_ms = base_ms + (number >> 1)
+            at += 3
         else:
             number, at = varint_at(body, at + 2)
             time_ms = base_ms + number
 
         if (number := body[at]) < 0x80:
-            offset, at = base_offset + (number >> 1), at + 1
+            offset = base_offset + (number >> 1)
+            at += 1
         elif (high := body[at + 1]) < 0x80:
-            offset, at = base_offset + (number >> 1) + (high - 1) * 64, at + 2
+            offset = base_offset + (number >> 1) + (high - 1) * 64
+            at += 2
         else:
             number, at = varint_at(body, at)
             offset = base_offset + number
 
         if (number := body[at]) == 1:
-            key, at = None, at + 1
+            key = None
+            at += 1
         else:
             if number < 0x80:
-                number, at = number >> 1, at + 1
+                number >>= 1
+                at += 1
             else:
                 number, at = varint_at(body, at)
             key = body[at : (at := at + number)]
 
         if (number := body[at]) == 1:
-            value, at = None, at + 1
+            value = None
+            at += 1
         else:
             if number < 0x80:
-                number, at = number >> 1, at + 1
+                number >>= 1
+                at += 1
             elif (high := body[at + 1]) < 0x80:
-                number, at = (number >> 1) + (high - 1) * 64, at + 2
+                number = (number >> 1) + (high - 1) * 64
+                at += 2
             else:
                 number, at = varint_at(body, at)
             value = body[at : (at := at + number)]
@@ -192,7 +203,8 @@ def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[
         if body[at]:
             pairs, at = headers_at(body, at, len(body))
         else:
-            pairs, at = (), at + 1
+            pairs = ()
+            at += 1
         records.append(Record(topic, partition, offset, value, key, pairs, time_ms, offset + 1, cursor_id))
     if at != len(body):
         raise MalformedRecord("the records are longer or shorter than their batch")

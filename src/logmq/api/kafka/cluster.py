@@ -151,7 +151,8 @@ class ClusterClient:
     async def ask_any(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> tuple[Address, Any]:
         """Send a request that every broker can answer; returns the broker and its response."""
         with self.any_broker() as address:
-            link, began_s = None, monotonic()
+            link = None
+            began_s = monotonic()
             try:
                 link = await self.links.to(address, timeout_s)
                 return address, await link.ask(api, request, timeout_s)

@@ -65,7 +65,8 @@ class DirectLink:
 
     def __init__(self, twin: KafkaLink, watchdog: Watchdog, loop: asyncio.AbstractEventLoop) -> None:
         self.twin = twin
-        self.address, self._peer = twin.address, twin.peer
+        self.address = twin.address
+        self._peer = twin.peer
         self._watchdog = watchdog
         self._loop = loop
         self._poll = select.poll()
@@ -108,7 +109,8 @@ class DirectLink:
     ) -> bytes:
         """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost."""
         connection = self.connected(timeout_s)
-        self.is_busy, correlation = True, self._sent_count & 0x7FFFFFFF
+        self.is_busy = True
+        correlation = self._sent_count & 0x7FFFFFFF
         self._sent_count += 1
         wait = Wait(self.address, monotonic(), timeout_s, self.end, partition)
         if wait.since_s > self.twin.used_s + _IDLE_S:
@@ -162,12 +164,14 @@ class DirectLink:
                 size = 0
             if size == len(data):
                 return
-            data, writable = memoryview(data)[size:], select.poll()
+            data = memoryview(data)[size:]
+            writable = select.poll()
             writable.register(connection, select.POLLOUT)
             self._wait(writable, wait)
 
     def _read(self, connection: socket.socket, correlation: int, wait: Wait) -> bytes:
-        received, end = bytearray(), RESPONSE_HEAD.size
+        received = bytearray()
+        end = RESPONSE_HEAD.size
         while len(received) < end:
             self._wait(self._poll, wait)
             try:

@@ -37,11 +37,15 @@ def partitions_of(keys: Sequence[bytes], partition_count: int, key_hash: KeyHash
 
 def _murmur2_of_equal_size(keys: Sequence[bytes]) -> tuple[int, ...]:
     """The hashes without their sign bits."""
-    count, size = len(keys), len(keys[0])
-    padding, word_count = bytes(-size % 4), (size + 3) // 4
-    words, lanes = array("I", padding.join(keys) + padding), array("I", bytes(8 * count))
+    count = len(keys)
+    size = len(keys[0])
+    padding = bytes(-size % 4)
+    word_count = (size + 3) // 4
+    words = array("I", padding.join(keys) + padding)
+    lanes = array("I", bytes(8 * count))
     ones = int.from_bytes(_LANE_OF_ONE * count, "little")
-    mask, mixed = ones * 0xFFFFFFFF, ones * (_SEED ^ size)
+    mask = ones * 0xFFFFFFFF
+    mixed = ones * (_SEED ^ size)
     for index in range(word_count):
         lanes[::2] = words[index::word_count]
         word = int.from_bytes(lanes, "little")

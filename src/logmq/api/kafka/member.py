@@ -18,7 +18,8 @@ from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Cod
 from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
 
-_JOINING, _LEAVING = 0, -1
+_JOINING = 0
+_LEAVING = -1
 _FOREVER_MS = 2**31 - 1
 """The time that the member may take to release a partition: as long as its handler needs."""
 _INTERVAL_MAX_S = 1.0
@@ -69,7 +70,8 @@ class GroupMemberClient:
     def read(self, topic_id: bytes) -> None:
         """Set the id of the topic. It changes if the broker has lost the topic and it was created again."""
         if topic_id != self._topic_id:
-            self._topic_id, self.owned = topic_id, frozenset()
+            self._topic_id = topic_id
+            self.owned = frozenset()
             self._take_assignment()
             self._has_news.set()
 
@@ -102,7 +104,9 @@ class GroupMemberClient:
         self._may_be_known = True
         answer = await self._coordinator.ask(HEARTBEAT, request, self.retry.attempt_s)
         if answer.code in _EXPELLED and self.has_joined:
-            self.epoch, self.assigned, self.owned = _JOINING, frozenset(), frozenset()
+            self.epoch = _JOINING
+            self.assigned = frozenset()
+            self.owned = frozenset()
             self._assignment = {}
             if answer.code != Code.FENCED_MEMBER_EPOCH:
                 # A group that was lost repeats its epochs. A commit that is still on its way must not fit again.

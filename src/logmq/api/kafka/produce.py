@@ -18,7 +18,8 @@ from msgspec import Struct
 from logmq.api.kafka.fields import INT32, STRING, array, response_reader, structure
 from logmq.wire.kafka_writer import uvarint
 
-PRODUCE_KEY, PRODUCE_VERSION = 0, 12
+PRODUCE_KEY = 0
+PRODUCE_VERSION = 12
 
 _ALL_REPLICAS = -1
 _LIMITS = struct.Struct(">hi")

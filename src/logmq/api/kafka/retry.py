@@ -47,7 +47,9 @@ def full_attempt_s(timeout_s: float) -> float:
 
 
 def _with_hint(error: LogMQError) -> str:
-    return f"{error}; is it running? start it with: logmq serve" if isinstance(error, CannotConnect) else str(error)
+    if isinstance(error, CannotConnect):
+        return f"{error}; is it running? start it with: logmq serve"
+    return str(error)
 
 
 class Retry:
@@ -75,7 +77,9 @@ class Retry:
     @property
     def timeout_s(self) -> float:
         """For how long attempts are made."""
-        return self._timeout_s if self.error is None else min(self._timeout_s, self._limit_s(self.began_s))
+        if self.error is None:
+            return self._timeout_s
+        return min(self._timeout_s, self._limit_s(self.began_s))
 
     @property
     def left_s(self) -> float:
@@ -98,7 +102,8 @@ class Retry:
         if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True
             _log.warning("cannot %s yet, retrying: %s", self._action, _with_hint(error))
-        pause_s, self._pause_s = self._pause_s, min(2 * self._pause_s, _PAUSE_MAX_S)
+        pause_s = self._pause_s
+        self._pause_s = min(2 * self._pause_s, _PAUSE_MAX_S)
         return pause_s * Random().uniform(0.5, 1.0)  # not the module's generator, which the program may have seeded
 
     async def pause(self, error: LogMQError) -> None:

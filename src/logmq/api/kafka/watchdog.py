@@ -90,7 +90,8 @@ class Watchdog:
     def _wake_at(self, due_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._due_s, delay_s = due_s, max(_TIMER_MIN_S, due_s - monotonic())
+        self._due_s = due_s
+        delay_s = max(_TIMER_MIN_S, due_s - monotonic())
         self._timer = None if due_s == inf else asyncio.get_running_loop().call_later(delay_s, self._check)
 
     def _check(self) -> None:

@@ -176,7 +176,8 @@ class RecordFeed:
 
     def _finish_current(self) -> None:
         """Note that the reader is done with the current cursor, including what it skipped after its last record."""
-        cursor, self.current = self.current, None
+        cursor = self.current
+        self.current = None
         if cursor is not None and not cursor.records:
             cursor.finished = cursor.handed = cursor.decoded
 
@@ -308,7 +309,8 @@ class RecordFeed:
                 if ends is None:
                     raise ServerError("UNKNOWN_TOPIC", f"topic {self.plan.topic!r} was deleted while it was being read")
                 self._go_back_to(ends, 0 if layout is None else len(layout.leaders))
-            self._layout, self._has_looked_up = layout, True
+            self._layout = layout
+            self._has_looked_up = True
             self._found(layout)
             self._rearrange()
             self._changes.notify()
@@ -417,22 +419,27 @@ class RecordFeed:
         end = None if result.code else end_of(result.records)
         if end is not None:
             source = RecordOrigin(self.plan.topic, cursor.partition, cursor.id)
-            cursor.fetched, cursor.batches = end, decode_batches(result.records, result.aborted, source)
+            cursor.fetched = end
+            cursor.batches = decode_batches(result.records, result.aborted, source)
             self._ready.append(cursor)
             self._changes.notify()
         elif not result.code and cursor.end != _NO_END:  # the rest was removed by compaction
             self._skip(cursor, cursor.end)
 
     def _skip(self, cursor: PartitionCursor, offset: int) -> None:
-        cursor.fetched, cursor.batches = offset, iter([([], offset)])
+        cursor.fetched = offset
+        cursor.batches = iter([([], offset)])
         self._ready.append(cursor)
 
     async def _recover(self, cursor: PartitionCursor, code: int, timeout_s: float) -> None:
         """Continue after messages that were deleted. Raises: the error for any other code."""
-        topic, partition, offset = self.plan.topic, cursor.partition, cursor.fetched
+        topic = self.plan.topic
+        partition = cursor.partition
+        offset = cursor.fetched
         if code == Code.OFFSET_OUT_OF_RANGE:
             extent = await extent_of(self._cluster, topic, partition)
-            start, end = extent.starts[partition], extent.ends[partition]
+            start = extent.starts[partition]
+            end = extent.ends[partition]
             if offset > end:
                 raise OffsetOutOfRange(offset, start, end)
             if offset < start:

@@ -147,7 +147,8 @@ class GroupFeed(RecordFeed):
 
     async def _maintain(self) -> None:
         """Commit progress, release partitions, and begin to read new ones."""
-        retry, loop = self._retry(f"keep the offsets of group {self.group!r}"), asyncio.get_running_loop()
+        retry = self._retry(f"keep the offsets of group {self.group!r}")
+        loop = asyncio.get_running_loop()
         due_s = loop.time()
         while True:
             try:
@@ -180,11 +181,14 @@ class GroupFeed(RecordFeed):
 
     def _unadopted(self) -> frozenset[int]:
         """The assigned partitions that have no cursor yet; none while the topic is missing."""
-        return frozenset() if self._layout is None else self._member.assigned - self._cursors.keys()
+        if self._layout is None:
+            return frozenset()
+        return self._member.assigned - self._cursors.keys()
 
     async def _adopt(self, timeout_s: float) -> None:
         """Add cursors for newly assigned partitions, at the group's offsets or else at the plan's start."""
-        new, session = self._unadopted(), self._member.session
+        new = self._unadopted()
+        session = self._member.session
         if not new:
             return
         committed = await self._member.committed(new, timeout_s)
@@ -192,7 +196,8 @@ class GroupFeed(RecordFeed):
         if session == self._member.session and self._closing is None:
             for index in sorted(new & self._unadopted()):
                 cursor = PartitionCursor(index, committed.get(index, self._starts.get(index, 0)), id=next(_CURSOR_IDS))
-                cursor.committed, cursor.singly_until = committed.get(index, -1), self._singly_until.get(index, 0)
+                cursor.committed = committed.get(index, -1)
+                cursor.singly_until = self._singly_until.get(index, 0)
                 self._cursors[index] = cursor
             self._rearrange()
             self._changes.notify()
@@ -220,8 +225,9 @@ class GroupFeed(RecordFeed):
             if reached := choose():
                 offsets = {cursor.partition: offset for cursor, offset in reached.items()}
                 await self._member.commit(offsets, timeout_s, **transaction)
-                for cursor, offset in reached.items() if not transaction else ():
-                    cursor.committed = offset
+                if not transaction:  # whose offsets only count once it has committed
+                    for cursor, offset in reached.items():
+                        cursor.committed = offset
 
     # -- the end -------------------------------------------------------------------------------------------------------
 

@@ -51,7 +51,8 @@ class SendBuffer:
     ) -> None:
         self._outgoing = codec.outgoing
         self._now_ms = codec.now_ms
-        self._next_tick_s, self._time_ms = 0.0, 0
+        self._next_tick_s = 0.0
+        self._time_ms = 0
         self._topic = codec.topic
         self._sender = sender
         self._unfinished = unfinished
@@ -76,7 +77,8 @@ class SendBuffer:
         if self.error is not None:
             raise self.error
         if (now_s := monotonic()) >= self._next_tick_s:
-            self._next_tick_s, self._time_ms = now_s + _TICK_S, self._now_ms()
+            self._time_ms = self._now_ms()
+            self._next_tick_s = now_s + _TICK_S
         message = self._outgoing(self, self._time_ms, value, key, headers, timestamp, partition)
         self._added.append(message)
         if not self._is_lingering:
@@ -91,9 +93,11 @@ class SendBuffer:
 
     async def drain(self) -> None:
         """Send what was added, and wait while too much is unanswered. Raises: SendError."""
-        size, self._chunk_left = _CHUNK_SIZE - self._chunk_left, _CHUNK_SIZE
+        size = _CHUNK_SIZE - self._chunk_left
+        self._chunk_left = _CHUNK_SIZE
         self._hand_over()
-        count, self._chunk_start = self.taken_count - self._chunk_start, self.taken_count
+        count = self.taken_count - self._chunk_start
+        self._chunk_start = self.taken_count
         count_max = count * _UNANSWERED_SIZE_MAX // max(size, _CHUNK_SIZE)  # if all were like these
         await asyncio.sleep(0)  # a caller on this loop may never wait for anything else
         await self._changes.until(lambda: self._unanswered_count <= count_max)
@@ -156,15 +160,20 @@ class SendBuffer:
             self._answered(())
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """See `SendListener.stored`."""
+        """Count these messages as answered, which may complete a flush."""
         self._answered(messages)
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """See `SendListener.failed`."""
-        (self._unknown if isinstance(error, OutcomeUnknown) else self._not_stored).update(map(_NUMBER, messages))
+        """Note the failure, and withdraw the later messages that have not been sent."""
+        if isinstance(error, OutcomeUnknown):
+            self._unknown.update(map(_NUMBER, messages))
+        else:
+            self._not_stored.update(map(_NUMBER, messages))
+
         unsent = []
         if self._failure is None or messages[0].number < self._failure[0]:
-            self._failure, self._chunk_left = (messages[0].number, error), -1
+            self._failure = (messages[0].number, error)
+            self._chunk_left = -1
             unsent = self._sender.withdraw(self, after=messages[0].number)
         self._not_stored.update(map(_NUMBER, unsent))
         self._answered([*messages, *unsent])

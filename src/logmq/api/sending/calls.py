@@ -22,12 +22,12 @@ class AwaitedSend(asyncio.Future[Receipt]):
     is_withdrawn = False
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """See `SendListener.stored`."""
+        """Give the caller its receipt, unless it has stopped waiting."""
         if not self.done():
             self.set_result(Receipt(partition, first_offset))
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """See `SendListener.failed`."""
+        """Raise the error in the caller, unless it has stopped waiting."""
         if not self.done():
             self.set_exception(error)
 

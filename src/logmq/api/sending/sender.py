@@ -57,7 +57,9 @@ _TIMER_MIN_S = 0.02
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
 _STALL_S = 0.1
 """A timer that is later than this shows that the event loop was blocked."""
-_OWNER, _BODY, _TIME = attrgetter("owner"), attrgetter("body"), attrgetter("timestamp_ms")
+_OWNER = attrgetter("owner")
+_BODY = attrgetter("body")
+_TIME = attrgetter("timestamp_ms")
 
 
 class SendListener(Protocol):
@@ -78,7 +80,8 @@ class SendListener(Protocol):
 class _Nobody:
     """Owns the messages of a batch whose callers have been told that the outcome is unknown."""
 
-    waiting_since_s, is_withdrawn = 0.0, True
+    waiting_since_s = 0.0
+    is_withdrawn = True
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
         pass
@@ -118,11 +121,16 @@ class _Lane:
                 producer = numbering.producer  # with the epoch that this partition has reached
             elif numbering.producer != producer:
                 numbering.restart(producer)
-            bodies, count = list(map(_BODY, self.queue[: self.count_max])), 1
+
+            bodies = list(map(_BODY, self.queue[: self.count_max]))
+            count = 1
             if len(bodies) > 1:
-                count = max(1, bisect_right(list(accumulate(map(len, bodies))), size_max))
+                total_sizes = list(accumulate(map(len, bodies)))
+                count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
             self.batch = self.queue[:count]
             del self.queue[:count]
+
+            # The bytes are kept, so that the broker recognises a repeated batch.
             times = list(map(_TIME, self.batch))
             self._encoded = encode_batch(
                 bodies[:count], times, producer, numbering.sequence, transactional=transactional
@@ -131,7 +139,9 @@ class _Lane:
 
     def take(self) -> list[Outgoing]:
         """Remove the batch, whose outcome is known."""
-        batch, self.batch, self._encoded = self.batch, [], b""
+        batch = self.batch
+        self.batch = []
+        self._encoded = b""
         return batch
 
 
@@ -366,13 +376,17 @@ class Sender:
         busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
         for lane, retry in busy:
             self._expire_batch(lane, retry)
+
+        # Queues come second, since the messages of an expired batch may have gone back to them.
         waiting += [(lane.queue, retry) for lane, retry in busy]
         for queue, retry in waiting:
             self._expire_queue(queue, retry)
+
         waiting += [(lane.batch, retry) for lane, retry in busy]
         deadlines = [one for messages, retry in waiting for one in _deadlines(messages, retry).values() if one > -inf]
         if busy or self._unrouted:
-            self._set_timer(min(min(deadlines, default=inf) - self._loop.time(), self._cluster.timeout_s))
+            left_s = min(deadlines, default=inf) - self._loop.time()
+            self._set_timer(min(left_s, self._cluster.timeout_s))
 
     def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
         if late := self._late_owners(queue, retry):
@@ -482,12 +496,14 @@ class Sender:
             for topic in _emptied(self._new_topics):
                 self._route(topic)
         self._is_flush_due = False
+
         by_leader: dict[Address | None, list[_Lane]] = {}
         for lane in _emptied(self._ready):
             if isinstance(user := lane.numbering.claim(self), DirectAttempt):
                 self._block(lane, user)
             else:
                 by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
+
         for leader, lanes in by_leader.items():
             if self.producer is not None and (link := self._cluster.links.open(leader)) is not None:
                 self._post(link, self.producer, lanes)
@@ -497,7 +513,8 @@ class Sender:
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
     async def _connect_and_post(self, lanes: list[_Lane]) -> None:
-        route, partition = lanes[0].route, lanes[0].partition
+        route = lanes[0].route
+        partition = lanes[0].partition
         try:
             link = await self._cluster.links.to(route.layout.leader(route.topic, partition), self._attempt_s)
             producer = self.producer or await self._new_producer(self._attempt_s)
@@ -508,13 +525,16 @@ class Sender:
 
     def _post(self, link: KafkaLink, producer: ClientProducer, lanes: list[_Lane]) -> None:
         """Begin an attempt for lanes with the same leader."""
-        size_max, transactional = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes)), bool(self._transactional_id)
-        request, now_s = _Request(self, link, lanes), self._loop.time()
+        size_max = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes))
+        transactional = bool(self._transactional_id)
+        request = _Request(self, link, lanes)
+        now_s = self._loop.time()
         batches: dict[str, list[tuple[int, bytes]]] = {}
         try:
             for lane in lanes:
                 if lane.queue or lane.batch:
-                    batch, lane.sent_s = lane.seal(producer, size_max, transactional=transactional), now_s
+                    batch = lane.seal(producer, size_max, transactional=transactional)
+                    lane.sent_s = now_s
                     batches.setdefault(lane.route.topic, []).append((lane.partition, batch))
                     request.sent[lane.route.topic, lane.partition] = lane
             body = produce_request(batches, self._attempt_s, self._transactional_id)
@@ -554,11 +574,13 @@ class Sender:
         if not answer.code:
             _report_stored(lane, answer)
             return None
-        error, retry = refusal(answer.code, f"partition {lane}", answer.reason), _retry_of(lane)
+        error = refusal(answer.code, f"partition {lane}", answer.reason)
+        retry = _retry_of(lane)
         if answer.code in _CAUSED_BY_A_MESSAGE:
             batch = lane.take()
             if len(batch) > 1:
-                lane.queue[:0], lane.count_max = batch, len(batch) // 2
+                lane.queue[:0] = batch
+                lane.count_max = len(batch) // 2
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
                 self._fail_in_doubt(lane, _emptied(batch), error)
@@ -577,7 +599,8 @@ class Sender:
         retry = _retry_of(lane)
         if isinstance(error, ConnectionLost) and lane.batch and len(lane.batch[0].body) > _REQUEST_LIMIT:
             self._retire(lane)
-            lane.retry, size = None, len(lane.batch[0].body)
+            lane.retry = None
+            size = len(lane.batch[0].body)
             reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
             _fail(lane.take(), OutcomeUnknown(f"{error}; {reason}"))
         elif isinstance(error, LogMQError) and is_transient(error):
@@ -588,7 +611,9 @@ class Sender:
 
     def _give_up(self, lane: _Lane, error: Exception) -> None:
         """Fail all messages of a lane with `error`."""
-        retry, batch, unsent = _retry_of(lane), lane.take(), _emptied(lane.queue)
+        retry = _retry_of(lane)
+        batch = lane.take()
+        unsent = _emptied(lane.queue)
         lane.retry = None
         if retry.in_doubt:
             self._fail_in_doubt(lane, _emptied(batch), error)
@@ -631,7 +656,8 @@ def _retry_of(lane: _Lane) -> Retry:
 
 def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, float]:
     """When the time is up for each owner of these messages."""
-    began_s, timeout_s = retry.began_s, retry.timeout_s
+    began_s = retry.began_s
+    timeout_s = retry.timeout_s
     return {
         owner: -inf if owner.is_withdrawn else max(began_s, owner.waiting_since_s) + timeout_s
         for owner in set(map(_OWNER, messages))
@@ -645,7 +671,8 @@ def _removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> li
 
 
 def _report_stored(lane: _Lane, answer: ProduceResult) -> None:
-    batch, lane.retry = lane.take(), None
+    batch = lane.take()
+    lane.retry = None
     lane.numbering.advance(len(batch))
     lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
     offset = answer.first_offset

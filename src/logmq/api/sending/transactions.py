@@ -77,7 +77,8 @@ class Draft:
             feed, cursor = self._find(record)
             cursor.transactions.add(self)
             span = self.consumed.setdefault(cursor, Consumed(feed, record.offset, record.next_offset))
-            span.first, span.end = min(span.first, record.offset), max(span.end, record.next_offset)
+            span.first = min(span.first, record.offset)
+            span.end = max(span.end, record.next_offset)
             span.count += 1
 
     async def write(self, sender: Sender) -> None:
@@ -88,11 +89,11 @@ class Draft:
         await self._answers.until(lambda: not self._unanswered_count)
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """See `SendListener.stored`."""
+        """Count these messages as answered."""
         self._answered(len(messages))
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """See `SendListener.failed`."""
+        """Count these messages as answered, and keep the first error."""
         self.failure = self.failure or error
         self._answered(len(messages))
 

@@ -133,7 +133,10 @@ class FeedReader(ABC, Generic[T]):
         self._close_in_finalizer()
 
     async def _close(self) -> None:
-        await (self._feed.close_after_message() if self._loops else self._feed.close())
+        if self._loops:
+            await self._feed.close_after_message()
+        else:
+            await self._feed.close()
 
     def _next_nowait(self) -> Record[T] | None:
         """The next record; None if the feed must be asked for more. The program is done with the last one."""
@@ -151,7 +154,9 @@ class FeedReader(ABC, Generic[T]):
         cursor.finished = cursor.handed
         if not cursor.records or cursor.is_stopped:
             return []
-        count = 1 if cursor.records[0].offset < cursor.singly_until else min(size, len(cursor.records))
+        count = min(size, len(cursor.records))
+        if cursor.records[0].offset < cursor.singly_until:
+            count = 1
         take = cursor.records.popleft
         batch = [take() for _ in range(count)]
         cursor.handed = batch[-1].next_offset
@@ -222,5 +227,6 @@ class TransactionBlock:
         return self._draft
 
     def _end(self) -> Draft:
-        draft, self._draft = self._open_draft(), None
+        draft = self._open_draft()
+        self._draft = None
         return draft

@@ -98,7 +98,8 @@ class SessionThread:
         if self._thread_id() == self._own_thread and os.getpid() == self._process:
             work.close()
             raise RuntimeError("cannot wait for a LogMQ client on its own I/O thread, where a finalizer may run")
-        done, tasks = self.new_signal(), list[asyncio.Task[T]]()
+        done = self.new_signal()
+        tasks = list[asyncio.Task[T]]()
 
         def begin() -> None:
             tasks.append(self._loop.create_task(work))

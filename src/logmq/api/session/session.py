@@ -189,7 +189,8 @@ class ClientSessions:
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
             self._discard_closed_loops()
-            session, closing = self._new_session(), loop.create_future()
+            session = self._new_session()
+            closing = loop.create_future()
             keeper = loop.create_task(self._keep(session, closing), name="logmq-client")
             with suppress(AttributeError):  # it is still pending after `loop.close()`, which asyncio would log
                 keeper._log_destroy_pending = False  # type: ignore[attr-defined]

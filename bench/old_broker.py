@@ -20,6 +20,8 @@ from statistics import median
 
 from tests.simulation.old_broker import Day, OldBroker, small_packs
 
+from bench import machine
+from bench.report import write_results
 from logmq.limits import KIB, MIB
 
 DAY = Day(segments=14, clients=2_740, jobs=200, aborts=20)
@@ -97,20 +99,29 @@ async def run(path: Path, days: int, client_share: float) -> dict[str, float]:
 
 
 def main() -> int:
+    """Measure, print and save; returns 1 if a goal was missed."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--days", type=int, nargs="+", default=[30, 365], help="the ages to compare")
     parser.add_argument(
         "--client-share", type=float, default=0.02, help=f"share of the clients before the last {FULL_DAYS} days"
     )
+    parser.add_argument("--results", type=Path, default=Path(__file__).with_name("results"), help="where to save them")
+    machine.add_options(parser)
     arguments = parser.parse_args()
 
     ages = []
-    for days in arguments.days:
-        with tempfile.TemporaryDirectory() as path, small_packs():
-            ages.append({"days": days, **asyncio.run(run(Path(path), days, arguments.client_share))})
+    with machine.observed(Path(tempfile.gettempdir()), allow_busy=arguments.allow_busy) as facts:
+        for days in arguments.days:
+            with tempfile.TemporaryDirectory() as path, small_packs():
+                ages.append({"days": days, **asyncio.run(run(Path(path), days, arguments.client_share))})
+
     for name in ages[0]:
         print(f"{name:34}", *[f"{round(figures[name], 2):>10,}" for figures in ages])
-    return 0 if all(ages[-1][name] <= RATIO_MAX * ages[0][name] for name in GOALS) else 1
+    write_results(arguments.results, "old-broker", facts, {f"{figures['days']} days": figures for figures in ages})
+    missed = [name for name in GOALS if ages[-1][name] > RATIO_MAX * ages[0][name]]
+    if missed:
+        print("goals missed:", "; ".join(missed))
+    return 1 if missed else 0
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from random import Random
 
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.disk import SimulatedDisk
+from tests.support.clocks import MovedClock
 
 from logmq.clock import Clock
 from logmq.config import Config, topic_settings
@@ -24,21 +25,6 @@ from logmq.storage.cluster.view import look
 from logmq.storage.engine import Append, LogSpec, LogStore
 from logmq.storage.local.files import Directory, Files
 from logmq.storage.local.store import LocalStore
-
-
-@dataclass
-class MovedClock:
-    """A clock that stands still until a test moves it."""
-
-    ms: int = 1_000_000
-    wrong_by_ms: int = 0
-    """How far the date is ahead of the time that passes."""
-
-    def now_ms(self) -> int:
-        return self.ms + self.wrong_by_ms
-
-    def monotonic(self) -> float:
-        return self.ms / 1000
 
 
 @dataclass

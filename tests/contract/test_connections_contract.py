@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.security import no_security, required_security
+from tests.support.security import no_security, required_security
+from tests.support.waiting import turns
 from tests.unit.protocols.http.connection_session import HalfOpenTransport, HttpConnectionSession, request
-from tests.unit.protocols.kafka.kafka_session import Stage, encode_request, stage, turns
+from tests.unit.protocols.kafka.kafka_session import Stage, encode_request, stage
 from tests.unit.protocols.text_session import ManualTime
 
 from logmq.config import Config

@@ -8,8 +8,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.simulation.cluster.world import Faults, Link, World
+from tests.support.clocks import MovedClock
 
 from logmq.config import Config
 from logmq.storage.cluster.meta import ClusterMeta

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.batches import with_producer
 from tests.contract.stores import Backend, Bench, LocalBackend, SimulatedBackend, append
+from tests.support.batches import with_producer
 
 from logmq.config import DAY, Config
 from logmq.model import Format, TopicPartition

@@ -5,16 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.batches import with_producer
+from tests.contract.batch_appends import T0, batch, offsets
 from tests.contract.stores import BACKENDS, Backend, Bench, SimulatedBackend, make_backend
 
 from logmq.errors import LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
-from logmq.model import Format, TopicPartition
-from logmq.records import batches
-from logmq.records.records import BatchRecord, decode, encode
+from logmq.model import Format
 from logmq.storage.engine import Append, Appended, LogStore, ProducerBatch
-
-T0 = TopicPartition("t", 0)
 
 
 @pytest.fixture(params=BACKENDS)
@@ -29,26 +25,9 @@ def bench() -> Bench:
     return bench
 
 
-def batch(count: int, value: bytes = b"x", producer: ProducerBatch | None = None) -> Append:
-    data = encode([BatchRecord(number, 0, b"k", value) for number in range(count)])
-    if producer is not None:
-        data = with_producer(data, producer.producer_id, producer.epoch, producer.base_sequence)
-    return Append(T0, data, (0,), (0,), count, 0, producer)
-
-
 async def put(store: LogStore, append: Append) -> Appended | LogMQError:
     (result,) = await store.append([append])
     return result
-
-
-async def offsets(store: LogStore, offset: int = 0) -> list[int]:
-    found: list[int] = []
-    while (chunk := await store.read(T0, offset, 1000)).data:
-        for position, header in batches.check(chunk.data):
-            data = chunk.data[position : position + header.size]
-            found += [record.offset for record in decode(data, 1 << 20)]
-        offset = chunk.next_offset
-    return found
 
 
 async def test_offsets_are_record_numbers(backend: Backend, bench: Bench) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from tests.contract.plain_appends import T0, put, read_all
 from tests.contract.stores import BACKENDS, Backend, Bench, SimulatedBackend, append, make_backend
 
 from logmq.config import SYNC_NEVER, Config, SyncMode
@@ -20,10 +21,8 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.model import TopicPartition
-from logmq.records import frames
-from logmq.storage.engine import Appended, LogStore
+from logmq.storage.engine import Appended
 
-T0 = TopicPartition("t", 0)
 T1 = TopicPartition("t", 1)
 
 
@@ -35,22 +34,6 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Backend:
 @pytest.fixture
 def bench() -> Bench:
     return Bench()
-
-
-async def put(store: LogStore, partition: TopicPartition, *payloads: bytes) -> Appended:
-    (result,) = await store.append([append(partition, *payloads)])
-    assert isinstance(result, Appended), result
-    return result
-
-
-async def read_all(store: LogStore, partition: TopicPartition, offset: int = 0) -> list[bytes]:
-    found: list[bytes] = []
-    while (chunk := await store.read(partition, offset, 100)).data:
-        starts, end = frames.walk(chunk.data)
-        assert end == len(chunk.data), "whole frames"
-        found += frames.cut(chunk.data, starts, end)
-        offset = chunk.next_offset
-    return found
 
 
 async def test_plain_offsets_are_byte_positions(backend: Backend, bench: Bench) -> None:

@@ -6,9 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from tests.contract.batch_appends import batch, offsets
+from tests.contract.plain_appends import T0, put, read_all
 from tests.contract.stores import BACKENDS, Backend, Bench, LocalBackend, SimulatedBackend, make_backend
-from tests.contract.test_store_batches import batch, offsets
-from tests.contract.test_store_contract import T0, put, read_all
 
 from logmq.errors import Damaged, OutOfOrderSequence, Unavailable
 from logmq.model import Format

@@ -10,11 +10,11 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from tests.batches import in_transaction
 from tests.contract.stores import Backend, Bench, ClusterBackend, LocalBackend, SimulatedBackend, append, make_backend
 from tests.contract.transactions import marker
 from tests.simulation.faults import OperationName
 from tests.simulation.machine import LIMITS
+from tests.support.batches import in_transaction
 from tests.unit.storage.local.compaction.compacted_log import T0, batch_of, compacted_bench
 
 from logmq.config import Config

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.batches import in_transaction
+from tests.support.batches import in_transaction
 
 from logmq.model import TopicPartition
 from logmq.records.markers import encode_marker

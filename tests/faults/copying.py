@@ -18,7 +18,8 @@ from tests.faults.history_checker import check
 from tests.faults.kafka_load import Producer, Reader, connection
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
-from tests.integration.kafka.driver import Driver, until
+from tests.integration.kafka.driver import Driver
+from tests.support.waiting import until
 
 SOURCES = [Partition("source", number) for number in range(3)]
 COPIES = [Partition("copy", number) for number in range(3)]

@@ -15,7 +15,7 @@ from typing import Any
 import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 from tests.faults.history import Commit, History, Message, Partition, Reading, Resumption, message_of, payload_of
-from tests.group_members import leave
+from tests.support.group_members import leave
 
 PRODUCER_KINDS: dict[str, dict[str, Any]] = {
     "exact": {"enable.idempotence": True},

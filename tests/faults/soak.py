@@ -16,9 +16,9 @@ from threading import Event, Thread
 from time import monotonic
 
 import confluent_kafka
-from tests.group_members import leave
 from tests.integration.broker import MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
+from tests.support.group_members import leave
 
 FLAGS = [
     "--segment-size-bytes=256KiB",

@@ -9,8 +9,9 @@ from typing import cast
 
 from tests.fuzz.served import served
 from tests.fuzz.target import Target
-from tests.security import no_security
-from tests.unit.protocols.http.connection_session import HalfOpenTransport, turns
+from tests.support.security import no_security
+from tests.support.waiting import turns
+from tests.unit.protocols.http.connection_session import HalfOpenTransport
 from tests.unit.protocols.kafka.kafka_session import Stage
 
 from logmq.broker.broker import BrokerCore

@@ -9,7 +9,8 @@ from random import Random
 
 from tests.fuzz.served import served
 from tests.fuzz.target import Target
-from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, turns
+from tests.support.waiting import turns
+from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage
 
 from logmq.model import Format
 from logmq.protocols.kafka.api import APIS

@@ -17,8 +17,8 @@ from uuid import UUID
 
 import msgspec
 from kio.serial import entity_writer
-from tests.batches import with_producer
 from tests.fuzz.target import CORPUS
+from tests.support.batches import with_producer
 from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, framed, produce_fields
 from tests.unit.protocols.kafka.kafka_session import encode_request as encode_fields
 from tests.unit.protocols.kafka.share_requests import share_fields

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.integration.broker import BrokerProcess
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 import logmq
 

@@ -14,9 +14,9 @@ import confluent_kafka
 import httpx
 import pytest
 from tests.integration.broker import environment
-from tests.integration.kafka.driver import until
 from tests.integration.output import Output
 from tests.integration.restored import KEPT, LOST, NEW, RestorableBroker, restorable
+from tests.support.waiting import until
 from websockets.sync.client import connect
 
 import logmq

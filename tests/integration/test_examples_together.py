@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.unit.cli.test_cli_examples import run_line
+from tests.unit.cli.example_lines import run_line
 
 from logmq.testing import Broker
 

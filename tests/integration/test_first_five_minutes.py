@@ -13,32 +13,16 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.output import Output
+from tests.integration.shells import shell
 
 ROOT = Path(__file__).parents[2]
-
-
-def shell(command: str, cwd: Path, variables: Mapping[str, str] | None = None) -> str:
-    """What a command prints to standard output. Raises: AssertionError when it fails."""
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    done = subprocess.run(
-        ["sh", "-c", command],
-        cwd=cwd,
-        env=environment({"PATH": path, **(variables or {})}),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=30,
-        check=False,
-    )
-    assert done.returncode == 0, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def suggestion(broker: BrokerProcess) -> str:

@@ -6,13 +6,13 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
 from tests.integration.broker import BrokerProcess, environment
+from tests.support.waiting import until
 
 import logmq.client
 
@@ -32,14 +32,6 @@ def following(broker: BrokerProcess, topic: str, group: str) -> Iterator[subproc
         if process.poll() is None:
             process.send_signal(signal.SIGINT)
         process.communicate(timeout=60)
-
-
-def until(is_so: Callable[[], bool]) -> None:
-    """Return when something is so, which another process brings about."""
-    deadline = time.monotonic() + 60
-    while not is_so():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def readers(broker: BrokerProcess, group: str) -> int:

@@ -14,7 +14,7 @@ from time import monotonic, sleep
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.output import Output
-from tests.integration.test_first_five_minutes import shell
+from tests.integration.shells import shell
 
 import logmq
 

@@ -9,8 +9,8 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from tests.exposition import Exposition
 from tests.integration.broker import BrokerProcess
+from tests.support.exposition import Exposition
 
 PRODUCERS = 4
 RUNS = 25

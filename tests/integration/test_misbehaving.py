@@ -18,6 +18,7 @@ import pytest
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 from tests.integration.line_client import LineClient
+from tests.support.waiting import until
 
 SEED = 99
 _ANSWER_S_MAX = 5.0
@@ -92,10 +93,7 @@ def reset(client: socket.socket) -> None:
 
 def await_descriptors(broker: BrokerProcess, count: int) -> None:
     """Wait until no more than so many are open. Raises: AssertionError."""
-    deadline = monotonic() + 20
-    while broker.descriptor_count() > count:
-        assert monotonic() < deadline, f"{broker.descriptor_count()} descriptors, before there were {count}"
-        sleep(0.02)
+    until(lambda: broker.descriptor_count() <= count, 20)
 
 
 @pytest.mark.parametrize("opening", OPENINGS.values(), ids=OPENINGS)

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import yaml
 from confluent_kafka import Producer
-from tests.certificates import Authority
-from tests.exposition import Exposition
 from tests.integration.broker import BrokerProcess
+from tests.support.certificates import Authority
+from tests.support.exposition import Exposition
 
 from logmq import Client
 from logmq.config import load_config

@@ -2,70 +2,22 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
+from tests.integration import users_stage
 from tests.integration.line_client import LineClient
-from tests.integration.python.logs import until
-from tests.integration.python.test_hosts import add_root
+from tests.integration.users_stage import PASSWORD, QUEUE, Stage
+from tests.support.waiting import until
 
 import logmq
-from logmq.client import Client as TextClient
-from logmq.testing import Broker
 from logmq.wire.acl import parse_rule
 
-PASSWORD = "correct horse"
-QUEUE = "/groups/g/queues/t"
+directory_with_root = users_stage.directory_with_root
+stage = users_stage.stage
+
+
 DAY_S = 86_400
-
-
-class Stage:
-    """A broker with a superuser, and with `ada`, who may read topic `t` in group `g`."""
-
-    def __init__(self, broker: Broker, log: logmq.Client, admin: TextClient, http: httpx.Client) -> None:
-        self.broker, self.log, self.admin, self.http = broker, log, admin, http
-        admin.add_user("ada", PASSWORD)
-        self.allow("read topic:t", "read group:g")
-
-    def allow(self, *rights: str) -> None:
-        for right in rights:
-            self.admin.add_acl(parse_rule(f"allow User:ada {right}"))
-
-    def call(self, method: str, path: str, user: str = "root", **options: Any) -> httpx.Response:
-        return self.http.request(method, path, auth=(user, PASSWORD), **options)
-
-    def reject(self, count: int = 1) -> None:
-        """Let `ada` take jobs and reject them."""
-        jobs = self.call("POST", f"{QUEUE}/take", "ada", params={"count": count}).json()["jobs"]
-        body = {"receipts": [job["receipt"] for job in jobs]}
-        assert (len(jobs), self.call("POST", f"{QUEUE}/reject", "ada", json=body).status_code) == (count, 204)
-
-    def values(self, topic: str) -> list[bytes]:
-        return [message.value for message in self.log.topic(topic).read()]
-
-    def problems(self) -> list[str]:
-        return self.log.queue("g", "t").info().problems
-
-
-@pytest.fixture(scope="module")
-def directory_with_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    add_root(data := tmp_path_factory.mktemp("rights") / "data")
-    return data
-
-
-@pytest.fixture
-def stage(directory_with_root: Path, tmp_path: Path) -> Iterator[Stage]:
-    with (
-        Broker(shutil.copytree(directory_with_root, tmp_path / "data"), authentication="required") as broker,
-        logmq.Client(broker.address, user="root", password=PASSWORD) as log,
-        TextClient(f"logmq://root:correct%20horse@{broker.address}") as admin,
-        httpx.Client(base_url=f"http://{broker.address}", trust_env=False, headers={"Connection": "close"}) as http,
-    ):
-        yield Stage(broker, log, admin, http)
 
 
 def pass_days(stage: Stage, count: int) -> None:

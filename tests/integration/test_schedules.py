@@ -16,8 +16,8 @@ from zoneinfo import ZoneInfo
 import httpx
 import pytest
 from tests.integration import broker as processes
-from tests.integration.python.logs import until
-from tests.integration.test_queue_rights import PASSWORD, Stage, directory_with_root, stage  # noqa: F401 - fixtures
+from tests.integration.users_stage import PASSWORD, Stage, directory_with_root, stage  # noqa: F401 - fixtures
+from tests.support.waiting import until
 
 import logmq
 from logmq.broker.schedules import scheduler, schedules

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
@@ -22,7 +21,8 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pool, message_factory, text_format
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from tests.integration.broker import BrokerProcess
-from tests.integration.cluster.test_migrate import logmq as command
+from tests.integration.broker import logmq as command
+from tests.integration.registry_calls import ask, register, url_of
 from tests.unit.protocols.http.registry.stage import holding, record
 
 import logmq
@@ -45,23 +45,6 @@ def protobuf_order() -> Any:
     for text in FILES:
         pool.Add(text_format.Parse(text, FileDescriptorProto()))
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Order"))
-
-
-def ask(url: str, call: str, body: Any = None) -> Any:
-    """The answer of a call that must succeed."""
-    method, path = call.split()
-    answer = httpx.request(method, url + path, json=body, trust_env=False, timeout=60, verify=False)
-    assert answer.status_code == 200, answer.text
-    return answer.json()
-
-
-def register(url: str, name: str) -> int:
-    """Register a schema of its own under a subject, and return its id."""
-    return ask(url, f"POST /subjects/{name}/versions", {"schema": record(name)})["id"]
-
-
-def url_of(broker: BrokerProcess) -> str:
-    return f"http://127.0.0.1:{broker.port}"
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
 DOCS = Path(__file__).parents[2] / "docs" / "reference"
 SEND = "#!/bin/sh\ncat > job\n[ -e failed ] || { touch failed; exit 1; }\ncat job >> sent\n"

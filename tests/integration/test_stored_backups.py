@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.integration import stored_queue
 from tests.integration.broker import BrokerProcess, logmq
-from tests.integration.test_stored_deletions import unpack
+from tests.integration.unpacking import unpack
 
 from logmq.storage.local import checkpoint
 

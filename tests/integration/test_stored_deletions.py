@@ -4,26 +4,20 @@ from __future__ import annotations
 
 import base64
 import json
-import tarfile
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.driver import until
-from tests.ports import free_ports
+from tests.integration.unpacking import unpack
+from tests.support.ports import free_ports
+from tests.support.waiting import until
 
-ARCHIVES = Path(__file__).with_name("stored_directories")
 QUICK = ("--checkpoint-interval-ms=1s", "--retention-check-interval-ms=100ms", "--delete-retention-ms=36500d")
 """Erase soon, but keep the tombstone, however old the archives are."""
 TABLE = {"first": "kept", "key-0": None, "key-1": "committed-7", "key-2": "last", "large": "y" * 1100}
 KEPT = [(number, f"kept-{number}") for number in range(4, 10)]
-
-
-def unpack(name: str, directory: Path) -> None:
-    with tarfile.open(ARCHIVES / name) as archive:
-        archive.extractall(directory, filter="data")
 
 
 def records(broker: BrokerProcess, topic: str, offset: int) -> list[dict]:

@@ -11,11 +11,11 @@ from urllib.request import urlopen
 import pytest
 from confluent_kafka import Consumer, KafkaException
 from confluent_kafka import TopicPartition as KafkaPartition
+from tests.integration.archives import ARCHIVES
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.processes import Etcd
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
-ARCHIVES = Path(__file__).with_name("stored_directories")
 ORDERS = [b"MESSAGE 0 11 first order", b"MESSAGE 15 0 ", "MESSAGE 19 10 Größe 42".encode()]
 LATER_ORDERS = [b"MESSAGE 33 14 after the stop", b"MESSAGE 51 300000 " + b"x" * 300_000]
 PAYMENTS = {("k1", "paid 1"), ("k2", "paid 2"), ("k3", "paid 3")}

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.integration import stored_queue
+from tests.integration.archives import ARCHIVES
 from tests.integration.broker import BrokerProcess, logmq
-from tests.integration.test_stored_directories import ARCHIVES
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.integration.test_stored_directories import ARCHIVES
+from tests.integration.archives import ARCHIVES
 
 import logmq.testing
 

@@ -17,8 +17,8 @@ from typing import Any
 import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient
-from tests.certificates import DAY, Authority, Pair
 from tests.integration.broker import BrokerProcess, logmq, run, serve_command
+from tests.support.certificates import DAY, Authority, Pair
 from websockets.asyncio.client import connect as connect_websocket
 
 from logmq.client import CannotConnect, Client

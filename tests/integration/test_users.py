@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import BrokerProcess, environment, run, serve_command
 from tests.integration.line_client import LineClient
-from tests.ports import refusing_address
+from tests.support.ports import refusing_address
 
 ROOT = {"LOGMQ_USER": "root", "LOGMQ_PASSWORD": "correct horse"}
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.integration.kafka.driver import until
 from tests.integration.output import Output
 from tests.integration.restored import RestorableBroker, restorable
+from tests.support.waiting import until
 
 import logmq
 

@@ -18,7 +18,7 @@ from tests.oracle.playing import Script, play
 from tests.oracle.producers import PROTOCOLS
 from tests.oracle.scripts import SCRIPTS
 from tests.oracle.sharing import SHARE_SCRIPTS, play_sharing
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 from logmq.client.address import Address
 

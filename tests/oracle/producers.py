@@ -8,10 +8,10 @@ from datetime import timedelta
 from typing import Any, NamedTuple
 
 from kio.schema.errors import ErrorCode
-from tests.batches import in_transaction, with_producer
 from tests.oracle.members import Member
 from tests.oracle.routing import code_of
 from tests.oracle.scene import START_MS, Scene, word
+from tests.support.batches import in_transaction, with_producer
 from tests.unit.protocols.kafka.kafka_session import batch
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from random import Random
 
-from tests.batches import with_producer
 from tests.simulation.disk import PowerCut, SimulatedDisk
 from tests.simulation.ledger import demand
 from tests.simulation.small_limits import SmallLimits
-from tests.simulation.stepping_clock import SteppingClock
+from tests.support.batches import with_producer
+from tests.support.clocks import SteppingClock
 
 from logmq.errors import Damaged
 from logmq.model import Format, TopicPartition, TopicSettings

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.contract.transactions import marker, part
 from tests.simulation.backup.bucket import Bucket
+from tests.support.clocks import MovedClock
 from tests.unit.broker.queues.rig import TOPIC, Rig
 
 from logmq.broker.broker import BrokerCore

@@ -9,7 +9,7 @@ from typing import Literal
 from tests.simulation.audit import check_chunk, read
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.ledger import Ledger, Stream, Violation
-from tests.simulation.stepping_clock import SteppingClock
+from tests.support.clocks import SteppingClock
 
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition

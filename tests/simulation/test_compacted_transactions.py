@@ -5,13 +5,13 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from tests.batches import in_transaction
 from tests.contract.transactions import marker
 from tests.simulation import compacted
 from tests.simulation.compacted import T0, CompactedLog, Written
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.ledger import Violation, demand
 from tests.simulation.seeds import more_at_length
+from tests.support.batches import in_transaction
 
 from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition
 from logmq.records import batches

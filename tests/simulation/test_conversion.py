@@ -11,11 +11,13 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.contract.stores import MovedClock, append
+from tests.contract.stores import append
 from tests.simulation.cluster.machine import CONFIG
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.disk import PowerCut, SimulatedDisk
-from tests.unit.storage.cluster.brokers import Broker, brokers, settled, until
+from tests.support.clocks import MovedClock
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.brokers import Broker, brokers, settled
 
 from logmq.broker.consuming.records import records_in
 from logmq.broker.topics import Topics
@@ -192,7 +194,7 @@ async def test_a_stale_copy_does_not_replace_the_converted_log(tmp_path: Path, s
     async with opened(disk, tmp_path) as (topics, store):
         acknowledged = await filled(topics, store)
         converting = asyncio.create_task(topics.conversions.convert("orders"))
-        await until(lambda: any(size > 500_000 for name, size in disk.sizes().items() if "~" in name), 0)
+        await eventually(lambda: any(size > 500_000 for name, size in disk.sizes().items() if "~" in name), 0)
         backup = {name: disk.content(name) for name in disk.sizes() if "~" in name and name.endswith(suffixes)}
         await converting
         await write(lambda _: store, acknowledged, range(100, 106))
@@ -241,7 +243,7 @@ async def test_a_conversion_resumes_by_itself_after_a_restart(tmp_path: Path) ->
             await topics.conversions.convert("orders")
     async with opened(disk.crash(), tmp_path) as (topics, store):
         assert topics.get("orders").new_log_ids
-        await until(lambda: topics.get("orders").format is Format.BATCH)
+        await eventually(lambda: topics.get("orders").format is Format.BATCH)
         assert await everything(topics, store) == acknowledged
 
 
@@ -251,7 +253,7 @@ async def test_a_damaged_temporary_copy_is_made_again(tmp_path: Path) -> None:
     async with opened(disk, tmp_path) as (topics, store):
         acknowledged = await filled(topics, store)
         converting = asyncio.create_task(topics.conversions.convert("orders"))
-        await until(lambda: any(size > 500_000 for name, size in disk.sizes().items() if "~" in name), 0)
+        await eventually(lambda: any(size > 500_000 for name, size in disk.sizes().items() if "~" in name), 0)
         disk = disk.kill()
         await asyncio.gather(converting, return_exceptions=True)
     async with opened(disk, tmp_path) as (topics, store):
@@ -286,7 +288,7 @@ async def test_a_topic_can_be_dropped_during_its_conversion(tmp_path: Path) -> N
     async with opened(disk, tmp_path) as (topics, store):
         await filled(topics, store)
         converting = asyncio.create_task(topics.conversions.convert("orders"))
-        await until(lambda: any("~" in name for name in disk.sizes()), 0)
+        await eventually(lambda: any("~" in name for name in disk.sizes()), 0)
         await topics.drop("orders")
         with pytest.raises(UnknownTopic):
             await converting

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from kio.schema.errors import ErrorCode
-from tests.simulation.test_life_after_restore import files_of, keep_only, put_back, started
-from tests.unit.protocols.kafka.admin_session import AdminSession, StillClock
+from tests.simulation.restores import files_of, keep_only, put_back, started
+from tests.support.clocks import MovedClock
+from tests.unit.protocols.kafka.admin_session import AdminSession
 
 from logmq.config import SYNC_NEVER
 from logmq.model import Format, TopicPartition
@@ -20,7 +21,7 @@ from logmq.records import batches
 ORDERS = TopicPartition("orders", 0)
 
 
-class TickingClock(StillClock):
+class TickingClock(MovedClock):
     """Each reading is two seconds later, so that every start has a new epoch."""
 
     def now_ms(self) -> int:

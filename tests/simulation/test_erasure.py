@@ -15,8 +15,8 @@ from tests.simulation.ledger import Violation
 from tests.simulation.machine import LIMITS, Machine
 from tests.simulation.seeds import explaining, more_at_length
 from tests.simulation.session import Session, SyncMode
-from tests.simulation.stepping_clock import SteppingClock
 from tests.simulation.workload import Workload
+from tests.support.clocks import SteppingClock
 
 from logmq.model import TopicPartition
 from logmq.storage.local.compaction import cleaner, cutting, replacement

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -13,12 +11,13 @@ from random import Random
 
 import pytest
 from kio.schema.errors import ErrorCode
-from tests.batches import with_producer
+from tests.simulation.restores import files_of, keep_only, old_transaction, put_back, started, visible
 from tests.simulation.seeds import more_at_length
-from tests.unit.protocols.kafka.admin_session import AdminSession, StillClock
-from tests.unit.protocols.kafka.kafka_session import until
-from tests.unit.protocols.kafka.test_transactions import (
-    ORDERS,
+from tests.support.batches import with_producer
+from tests.support.clocks import MovedClock
+from tests.support.waiting import eventually
+from tests.unit.protocols.kafka.admin_session import AdminSession
+from tests.unit.protocols.kafka.transaction_requests import (
     add,
     begin,
     commit_offset,
@@ -27,80 +26,14 @@ from tests.unit.protocols.kafka.test_transactions import (
     produce,
 )
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.transactions import hanging
 from logmq.broker.transactions.transaction import ProducerIdentity
 from logmq.clock import SYSTEM_CLOCK
-from logmq.config import Config
-from logmq.errors import Damaged
-from logmq.model import TRANSACTIONS_TOPIC, Format
-from logmq.protocols.kafka.context import KafkaContext
-from logmq.protocols.kafka.shared_state import SharedState
-from logmq.records import batches
-from logmq.records.records import BatchRecord, decode, encode
-from logmq.security.security import Security
+from logmq.model import TRANSACTIONS_TOPIC
+from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import specs_of
-from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.files import Directory
 from logmq.storage.local.verify import Finding, VerifyProgress, verify
-
-Files = dict[str, bytes]
-
-
-@asynccontextmanager
-async def started(path: Path, clock: StillClock | None = None, **settings: object) -> AsyncIterator[AdminSession]:
-    """A broker with the topic `orders`, started as `logmq serve` starts it. G8 needs the default, `sync=always`."""
-    config, clock = Config(data_dir=path, **settings), clock or StillClock()
-    async with AsyncExitStack() as stack:
-        directory = Directory(path)
-        stack.callback(directory.close)
-        engine = await LocalEngine.open(directory, config, ("localhost", 1), stack, lambda error: None, clock)
-        broker = await BrokerCore.start(engine.meta, engine.store, config, clock)
-        stack.push_async_callback(broker.transactions.coordinators.close)
-        security = await Security.open(engine.meta, config, clock)
-        session = security.session("kafka", "127.0.0.1")
-        if all(topic.name != "orders" for topic in broker.topics):
-            await broker.topics.create("orders", format=Format.BATCH)
-        context = KafkaContext(
-            broker, config, clock, "localhost", 1, broker.cluster_id, security, session, SharedState()
-        )
-        yield AdminSession(broker, engine.store, context, clock)
-
-
-def files_of(path: Path) -> Files:
-    return {file.name: file.read_bytes() for file in path.iterdir()}
-
-
-def put_back(path: Path, copy: Files, *prefixes: str) -> None:
-    """Replace the files whose names begin with one of these by those in `copy`, if it has any."""
-    for file in path.iterdir():
-        if file.name.startswith(prefixes):
-            file.unlink()
-    for name, content in copy.items():
-        if name.startswith(prefixes):
-            (path / name).write_bytes(content)
-
-
-def keep_only(path: Path, prefix: str) -> None:
-    for file in path.iterdir():
-        if not file.name.startswith(prefix):
-            file.unlink()
-
-
-async def visible(client: AdminSession) -> list[str]:
-    """The values that readers see, around whatever is reported as lost."""
-    values, offset = [], client.store.bounds(ORDERS).log_start_offset
-    while True:
-        try:
-            chunk = await client.store.read(ORDERS, offset, 1 << 20)
-        except Damaged as damage:
-            offset = damage.next_offset
-            continue
-        if not chunk.data:
-            return values
-        for position, header in batches.headers(chunk.data):
-            values += [one.value.decode() for one in decode(chunk.data[position : position + header.size], 1000)]
-        offset = chunk.next_offset
 
 
 async def send_idempotently(client: AdminSession, value: str) -> int:
@@ -111,11 +44,6 @@ async def send_idempotently(client: AdminSession, value: str) -> int:
     asked = await client.ask("produce", 9, transactional_id=None, acks=-1, timeout=timedelta(0), topic_data=(topic,))
     assert asked.responses[0].partition_responses[0].error_code is ErrorCode.none
     return given.producer_id
-
-
-async def old_transaction(client: AdminSession, producer: ProducerIdentity, value: str, sequence: int) -> ErrorCode:
-    """Begin a transaction with one record, as a client does that keeps its epoch."""
-    return await add(client, producer) or await produce(client, producer, value, sequence, version=9)
 
 
 # -- single cases ------------------------------------------------------------------------------------------------------
@@ -141,7 +69,7 @@ async def test_restoring_an_old_directory_reuses_no_producer_id_and_epoch(tmp_pa
     copy, given = files_of(tmp_path), []
     for number in range(1, 3):
         put_back(tmp_path, copy, "")
-        async with started(tmp_path, StillClock(StillClock().ms + number)) as client:
+        async with started(tmp_path, MovedClock(MovedClock(1_000_000_000).ms + number)) as client:
             given += [
                 await begin(client),
                 await begin(client),
@@ -283,12 +211,12 @@ async def test_new_producers_lose_nothing_whatever_was_restored(
     """G8: files of any kind vanish or are older. No id or epoch is given out twice, every new record is stored and
     visible once, nothing uncommitted ever becomes visible, and no reader waits."""
     monkeypatch.setattr(hanging, "DOUBTFUL_TRANSACTION_WAIT_S", 0)
-    random, clock = Random(seed), StillClock()
+    random, clock = Random(seed), MovedClock(1_000_000_000)
     lives, copies = Lives(random), [{}]
     for _ in range(5):
         clock.ms += 1
         async with started(tmp_path, clock) as client:
-            await until(partial(has_no_orphans, client))
+            await eventually(partial(has_no_orphans, client))
             await lives.live(client)
         copies.append(files_of(tmp_path))
         kinds = random.sample(KINDS, random.choice([1, 2, 3, len(KINDS)]))

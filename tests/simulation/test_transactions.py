@@ -12,8 +12,8 @@ from tests.simulation.disk import PowerCut, SimulatedDisk
 from tests.simulation.ledger import demand
 from tests.simulation.seeds import explaining, seeds
 from tests.simulation.small_limits import SmallLimits
-from tests.simulation.stepping_clock import SteppingClock
 from tests.simulation.workload import make_append, make_spec
+from tests.support.clocks import SteppingClock
 
 from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition, TopicSettings
 from logmq.records import batches, frames

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.contract.stores import MovedClock
+from tests.support.clocks import MovedClock
 
 from logmq.clock import SYSTEM_CLOCK, DateChanges, moved_date
 

@@ -2,27 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
+from tests.unit.other_task import Other
 
 from logmq.turns import Turns, in_turns
-
-
-class Other:
-    """Another client, who counts its turns."""
-
-    def __init__(self) -> None:
-        self.turn_count = 0
-        self._task = asyncio.ensure_future(self._run())
-
-    async def _run(self) -> None:
-        while True:
-            self.turn_count += 1
-            await asyncio.sleep(0)
-
-    async def leave(self) -> int:
-        self._task.cancel()
-        await asyncio.wait([self._task])
-        return self.turn_count
 
 
 async def test_others_have_a_turn_after_so_many_items() -> None:

@@ -1,14 +1,13 @@
 """Backup and restore as a user does them: real brokers and commands, with a backup in a directory."""
 
-import json
 import sys
-import time
 from contextlib import closing
 from datetime import UTC, datetime
 from urllib.request import urlopen
 
 import pytest
 from confluent_kafka import Producer
+from tests.integration.backup.backup_state import QUICK, values, wait_until
 from tests.integration.broker import BrokerProcess, logmq, run, serve_command
 
 from logmq import Broker, Client
@@ -16,29 +15,6 @@ from logmq.errors import StartupError
 from logmq.storage.local.backup.catalog import show_time
 from logmq.storage.local.backup.reserving import reserve
 from logmq.storage.local.files import Directory
-
-QUICK = "--backup-interval-ms=20"
-
-
-def backup_of(broker: BrokerProcess) -> dict:
-    with urlopen(f"http://127.0.0.1:{broker.port}/backup") as response:
-        return json.load(response)
-
-
-def wait_until(broker: BrokerProcess, state: str = "ok") -> dict:
-    """Wait for a state of the backup; for `ok`, until it has everything that was stored before this call."""
-    began = time.monotonic()
-    while (waited_s := time.monotonic() - began) < 60:
-        found = backup_of(broker)
-        if found["state"] == state and (state != "ok" or found["lag_s"] <= waited_s):
-            return found
-        time.sleep(0.02)
-    raise AssertionError(found)
-
-
-def values(path, topic: str) -> list[str]:
-    with Broker(path) as log:
-        return [message.value for message in log.topic(topic, type=str).read()]
 
 
 def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rules(tmp_path):

@@ -9,7 +9,7 @@ from random import Random
 
 import httpx
 import pytest
-from tests.integration.backup.test_commands import QUICK, backup_of, values, wait_until
+from tests.integration.backup.backup_state import QUICK, backup_of, values, wait_until
 from tests.integration.broker import MIB, BrokerProcess, environment, logmq, run, serve_command
 from tests.integration.cluster.processes import Seaweed
 from tests.integration.cluster.tcp_proxy import TcpProxy

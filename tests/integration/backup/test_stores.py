@@ -1,8 +1,8 @@
 """Stores that are slow, incomplete, or away at an awkward moment."""
 
 import pytest
+from tests.integration.backup.backup_state import QUICK, values, wait_until
 from tests.integration.backup.s3_server import S3Server
-from tests.integration.backup.test_commands import QUICK, values, wait_until
 from tests.integration.broker import KIB, BrokerProcess, logmq
 
 from logmq import Broker

@@ -7,8 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Self
@@ -19,13 +17,6 @@ from tests.integration.output import Output
 
 ROOT = Path(__file__).parents[3]
 WAIT_S = 45
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not happen in time"
-        time.sleep(0.05)
 
 
 def lines(path: Path) -> list[str]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.integration.celery.project import WAIT_S, Project, eventually
+from tests.integration.celery.project import WAIT_S, Project
 from tests.integration.restored import restorable
+from tests.support.waiting import until
 
 import logmq
 
@@ -34,6 +35,6 @@ def test_workers_and_results_carry_on(tmp_path: Path, has_copy: bool) -> None:
         before = set_up()
         broker.restore()
         assert [add.delay(number, 2).get(WAIT_S) for number in range(3)] == [2, 3, 4]
-        eventually(lambda: project.app.control.ping(timeout=1, limit=1))
-        eventually(lambda: add.delay(1, 1).get(WAIT_S) == 2 and set_up() == before)
+        until(lambda: project.app.control.ping(timeout=1, limit=1))
+        until(lambda: add.delay(1, 1).get(WAIT_S) == 2 and set_up() == before)
         assert "Traceback" not in worker.stop()

@@ -16,8 +16,9 @@ from kombu import Connection, Exchange, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 from tests.integration.broker import BrokerProcess, run
-from tests.integration.celery.project import Project, eventually
-from tests.ports import free_ports, refusing_address
+from tests.integration.celery.project import Project
+from tests.support.ports import free_ports, refusing_address
+from tests.support.waiting import until
 
 import logmq
 from logmq.celery.bindings import matches
@@ -114,7 +115,7 @@ def test_a_consumer_keeps_its_queue_from_expiring(url: str, namespace: str, log:
         connection.Producer().publish(1, routing_key="work")
         connection.drain_events(timeout=30)
         offset = leases.get("work").offset
-        eventually(lambda: leases.get("work").offset > offset)
+        until(lambda: leases.get("work").offset > offset)
         with time_machine.travel(time.time() + 600):
             assert queue(other).queue_declare(passive=True).consumer_count == 1
 
@@ -164,7 +165,7 @@ def test_prefetch_limits_what_a_consumer_holds(url: str) -> None:
         assert [message.payload for message in received] == [0, 1, 2]
         assert queue(connection).get().payload == 3
     with Connection(url) as connection:
-        eventually(lambda: queue(connection).queue_declare(passive=True).message_count == 4)
+        until(lambda: queue(connection).queue_declare(passive=True).message_count == 4)
         messages = list(iter(queue(connection).get, None))
         found = {message.payload: message.delivery_info["redelivered"] for message in messages}
         assert found == {1: True, 2: True, 3: True, 4: False}

@@ -14,12 +14,13 @@ from celery import chain, chord, group
 from celery.exceptions import ChordError, TaskRevokedError, WorkerLostError
 from celery.utils.nodenames import worker_direct
 from kombu.exceptions import OperationalError
-from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess
-from tests.integration.celery.project import WAIT_S, Project, eventually, lines
+from tests.integration.celery.project import WAIT_S, Project, lines
 from tests.integration.celery.tasks import ODD_QUEUE
-from tests.integration.python.test_hosts import add_root
-from tests.ports import free_ports
+from tests.integration.python.programs import add_root
+from tests.support.certificates import Authority
+from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 import logmq
 
@@ -71,7 +72,7 @@ def test_a_killed_worker_loses_no_task(url: str, namespace: str, log: logmq.Clie
         project.task("record").apply_async([str(tmp_path / "next week")], eta=datetime.now(UTC) + timedelta(days=7))
         results = [project.task("hold").delay(str(tmp_path / "held"), number) for number in range(5)]
         first = project.worker("first")
-        eventually(lambda: len(lines(tmp_path / "held")) == 2 and queue_info(log, namespace).running == 5)
+        until(lambda: len(lines(tmp_path / "held")) == 2 and queue_info(log, namespace).running == 5)
         first.kill()
         (tmp_path / "held.go").touch()
         second = project.worker("second")
@@ -90,7 +91,7 @@ def test_a_killed_broker_loses_no_task(tmp_path: Path, pool: str) -> None:
         with BrokerProcess(tmp_path / "data", f"--port={port}") as broker:
             held = project.task("hold").delay(str(tmp_path / "held"))
             project.worker(pool=pool)
-            eventually(lambda: held.state == "HOLDING")
+            until(lambda: held.state == "HOLDING")
             others = [project.task("hold").delay(str(tmp_path / "held"), number) for number in range(20)]
             broker.kill()
         (tmp_path / "held.go").touch()
@@ -98,7 +99,7 @@ def test_a_killed_broker_loses_no_task(tmp_path: Path, pool: str) -> None:
             assert held.get(WAIT_S) is False
             assert all(result.get(WAIT_S) in (False, True) for result in others)
             assert project.app.control.ping(limit=1, timeout=WAIT_S) == [{"one@test": {"ok": "pong"}}]
-            eventually(lambda: unfinished(log, "celery") == 0)
+            until(lambda: unfinished(log, "celery") == 0)
             assert lines(tmp_path / "held").count("started") == 1
 
 
@@ -115,7 +116,7 @@ def test_without_acks_late_a_task_starts_only_once_it_is_acknowledged(tmp_path: 
             for number in range(3):
                 project.task("record").delay(str(ran), number)
             first = project.worker("first", "-c1", "--prefetch-multiplier=8", pool=pool)
-            eventually(lambda: lines(held) and queue_info(log, "celery").running == 3)
+            until(lambda: lines(held) and queue_info(log, "celery").running == 3)
             broker.kill()
         (tmp_path / "held.go").touch()
         first.output.wait_for("Task hold.* succeeded")
@@ -124,12 +125,12 @@ def test_without_acks_late_a_task_starts_only_once_it_is_acknowledged(tmp_path: 
         os.killpg(first.process.pid, signal.SIGSTOP)
         with BrokerProcess(tmp_path / "data", f"--port={port}"), logmq.Client(str(port)) as log:
             second = project.worker("second")
-            eventually(lambda: len(lines(ran)) == 3)
+            until(lambda: len(lines(ran)) == 3)
             second.stop()
             os.killpg(first.process.pid, signal.SIGCONT)
             first.output.wait_for_count("a task was not started", 3)
             project.task("record").delay(str(ran), "later")
-            eventually(lambda: "later" in lines(ran) and unfinished(log, "celery") == 0)
+            until(lambda: "later" in lines(ran) and unfinished(log, "celery") == 0)
             assert (lines(held), sorted(lines(ran))) == (["started"], ["0", "1", "2", "later"])
 
 
@@ -146,10 +147,10 @@ def test_without_acks_late_a_killed_broker_repeats_no_task(tmp_path: Path) -> No
                         project.task("record").delay(str(ran), number)
                     workers = [project.worker(pool, pool=pool) for pool in ("prefork", "threads")]
                 if round < 3:
-                    eventually(lambda round=round: len(lines(ran)) > 500 * round + 200)
+                    until(lambda round=round: len(lines(ran)) > 500 * round + 200)
                     broker.kill()
                     continue
-                eventually(lambda: unfinished(log, "celery") == 0)
+                until(lambda: unfinished(log, "celery") == 0)
                 for worker in workers:
                     worker.stop()
         assert sorted(map(int, lines(ran))) == list(range(2000))
@@ -165,7 +166,7 @@ def test_an_outage_that_outlasts_all_timeouts(tmp_path: Path) -> None:
         with BrokerProcess(tmp_path / "data", f"--port={port}") as broker:
             result = (project.task("hold").s(str(tmp_path / "held")) | project.task("echo").s())()
             worker = project.worker(pool="prefork")
-            eventually(lambda: result.parent.state == "HOLDING")
+            until(lambda: result.parent.state == "HOLDING")
             broker.kill()
         (tmp_path / "held.go").touch()
         worker.output.wait_for_count("transient messages were lost", 4)  # heartbeats, two seconds apart
@@ -182,7 +183,7 @@ def test_a_process_that_dies_during_an_outage_fails_its_task(tmp_path: Path) -> 
         with BrokerProcess(tmp_path / "data", f"--port={port}") as broker:
             result = project.task("hold_pid").delay(str(tmp_path / "pid"))
             worker = project.worker(pool="prefork")
-            eventually(lambda: lines(tmp_path / "pid"))
+            until(lambda: lines(tmp_path / "pid"))
             broker.kill()
         project.app.conf.update(result_backend_transport_options={})
         os.kill(int(lines(tmp_path / "pid")[0]), signal.SIGKILL)
@@ -226,14 +227,14 @@ def test_a_long_task_keeps_its_lock(url: str, namespace: str, log: logmq.Client,
     with Project(url, **LATE) as project:
         result = project.task("hold").delay(str(tmp_path / "held"))
         first = project.worker("first", "-c1", "--prefetch-multiplier=1", pool=pool)
-        eventually(lambda: result.state == "HOLDING")
+        until(lambda: result.state == "HOLDING")
         first.process.send_signal(signal.SIGTERM)
         project.worker("second")
         project.task("record").apply_async([str(tmp_path / "due")], countdown=7).get(WAIT_S)
         (tmp_path / "held.go").touch()
         first.finish()
         assert result.get(WAIT_S) is False
-        eventually(lambda: unfinished(log, namespace) == 0)
+        until(lambda: unfinished(log, namespace) == 0)
         assert (lines(tmp_path / "held"), len(lines(tmp_path / "due"))) == (["started"], 1)
 
 
@@ -247,10 +248,10 @@ def test_a_task_that_holds_the_gil_runs_once(
         project.worker("second", "-Q", "other").ready()
         result = project.task("hold_gil").delay(str(tmp_path / "ran"), 12)
         project.worker("first", pool="solo")
-        eventually(lambda: lines(tmp_path / "ran"))
+        until(lambda: lines(tmp_path / "ran"))
         project.app.control.add_consumer("celery", destination=["second@test"])
         result.get(WAIT_S)
-        eventually(lambda: unfinished(log, namespace) == 0)
+        until(lambda: unfinished(log, namespace) == 0)
         assert lines(tmp_path / "ran") == ["started"]
 
 
@@ -262,7 +263,7 @@ def test_a_busy_worker_stops_without_losing_a_task(url: str, tmp_path: Path, poo
         for number in range(1000):
             project.task("record").delay(str(tmp_path / "ran"), number)
         worker = project.worker(pool=pool)
-        eventually(lambda: len(lines(tmp_path / "ran")) > 50)
+        until(lambda: len(lines(tmp_path / "ran")) > 50)
         worker.stop()
         assert len(lines(tmp_path / "ran")) + project.app.control.purge() == 1000
 
@@ -276,7 +277,7 @@ def test_requeueing_and_rejecting(url: str, namespace: str, log: logmq.Client, t
         project.app.send_task("unknown")
         log.topic(f"{namespace}.queue.celery").send(b"not from Celery")
         assert project.task("crash").delay(str(tmp_path / "crashed")).get(WAIT_S) == "survived"
-        eventually(lambda: unfinished(log, namespace) == 0)
+        until(lambda: unfinished(log, namespace) == 0)
         assert (len(lines(tmp_path / "refused")), queue_info(log, namespace).dead) == (16, 3)
 
 
@@ -297,7 +298,7 @@ def test_routing(url: str, tmp_path: Path) -> None:
         }
         for name, route in routes.items():
             record.apply_async([str(tmp_path / name)], **route).get(WAIT_S)
-        eventually(lambda: len(lines(tmp_path / "everyone")) == 2)
+        until(lambda: len(lines(tmp_path / "everyone")) == 2)
         added = record.apply_async([str(tmp_path / "added")], queue="added")
         project.app.control.add_consumer("added", destination=["two@test"])
         added.get(WAIT_S)
@@ -338,7 +339,7 @@ def test_revoking(url: str, tmp_path: Path) -> None:
         project.app.control.revoke([delayed.id, ready.id])
         project.worker(pool="prefork")
         running = project.task("hold").delay(str(tmp_path / "held"))
-        eventually(lambda: running.state == "HOLDING")
+        until(lambda: running.state == "HOLDING")
         running.revoke(terminate=True)
         for result in (delayed, ready, running):
             with pytest.raises(TaskRevokedError):
@@ -364,7 +365,7 @@ def test_a_revoked_id_can_be_used_again(url: str, namespace: str, log: logmq.Cli
             record.apply_async([str(ran), id], task_id=id, countdown=0.5).get(WAIT_S)
         project.app.AsyncResult("reminder-42").forget()
         assert log.queue(namespace, f"{namespace}.queue.celery").retry_all("delayed") == 1
-        eventually(lambda: unfinished(log, namespace) == 0)
+        until(lambda: unfinished(log, namespace) == 0)
         assert (lines(ran), project.app.AsyncResult("reminder-42").state) == (["reminder-42", "long ago"], "PENDING")
 
 
@@ -375,7 +376,7 @@ def test_beat(url: str, tmp_path: Path) -> None:
     with Project(url, beat_schedule=schedule) as project:
         project.worker()
         project.command("beat", "-s", str(tmp_path / "schedule"))
-        eventually(lambda: len(lines(tmp_path / "ticks")) >= 3)
+        until(lambda: len(lines(tmp_path / "ticks")) >= 3)
 
 
 @long
@@ -391,8 +392,8 @@ def test_flower(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
             project.task("add").delay(2, 3).get(WAIT_S)
             return any(task["result"] == "5" for task in api.get("/tasks", timeout=WAIT_S).json().values())
 
-        eventually(sees_a_task)
-        eventually(lambda: "one@test" in api.get("/workers?refresh=1", timeout=WAIT_S).json())
+        until(sees_a_task)
+        until(lambda: "one@test" in api.get("/workers?refresh=1", timeout=WAIT_S).json())
 
 
 @long
@@ -402,7 +403,7 @@ def test_the_rpc_backend(url: str, namespace: str, log: logmq.Client) -> None:
         first, second = project.task("add").delay(4, 4), project.task("add").delay(1, 1)
         assert not first.ready()
         project.worker(pool="prefork")
-        eventually(first.ready)
+        until(first.ready)
         assert (second.get(WAIT_S), first.get(WAIT_S), project.task("add").delay(2, 3).get(WAIT_S)) == (2, 8, 5)
         assert [name for name in log.topics() if name.startswith(f"{namespace}.queue")] == [f"{namespace}.queue.celery"]
 

@@ -15,7 +15,7 @@ from uuid import uuid4
 import pytest
 from confluent_kafka.admin import AdminClient
 from tests.integration.broker import BrokerProcess
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.formats import LANE_COUNT

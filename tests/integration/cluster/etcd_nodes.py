@@ -11,7 +11,7 @@ from typing import Any, Self
 
 import pytest
 from tests.integration.cluster.processes import Process, call_etcd
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 COUNT = 3
 

@@ -12,6 +12,8 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import urlsplit
 
+from tests.support.waiting import until
+
 _SLOW_DOWN = (
     b'<?xml version="1.0" encoding="UTF-8"?>'
     b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
@@ -52,10 +54,11 @@ class HttpProxy:
 
     def await_retry(self) -> None:
         """Wait until one commit has met with more faults than the S3 library hides from the broker."""
-        start, deadline = len(self.faults), time.monotonic() + 30
-        while not any("/wal/" in path and count > _TRIES for path, count in Counter(self.faults[start:]).items()):
-            assert time.monotonic() < deadline, "no commit is written again"
-            time.sleep(0.01)
+        start = len(self.faults)
+        until(
+            lambda: any(("/wal/" in path and count > _TRIES for path, count in Counter(self.faults[start:]).items())),
+            failure="no commit is written again",
+        )
 
     def __enter__(self) -> Self:
         self._thread.start()

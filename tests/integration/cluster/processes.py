@@ -14,8 +14,8 @@ from typing import Any, Self
 from urllib.request import Request, urlopen
 
 import pytest
-from tests.certificates import Authority, Pair
-from tests.ports import free_ports
+from tests.support.certificates import Authority, Pair
+from tests.support.ports import free_ports
 
 
 class Process:

@@ -17,7 +17,8 @@ from urllib.parse import urlsplit
 import pytest
 from tests.integration.broker import environment, logmq
 from tests.integration.output import Output
-from tests.ports import refusing_address
+from tests.support.ports import refusing_address
+from tests.support.waiting import until
 
 
 def three_ports() -> int:
@@ -76,10 +77,11 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
     assert sum(one["size_bytes"] for one in lanes) == 73  # one batch with the message
     assert found["lanes"][0]["leader"] in logmq("cluster", "lanes", "--cluster", cluster)[1]
     listing = ("cluster", "gc", "--cluster", cluster, "--objects", objects, "--dry-run", "--format", "json")
-    deadline = time.monotonic() + 60
-    while "not all leaders have said yet" in logmq(*listing)[1]:
-        assert time.monotonic() < deadline, "each says so in its next checkpoint"
-        time.sleep(0.3)
+    until(
+        lambda: "not all leaders have said yet" not in logmq(*listing)[1],
+        pause_s=0.3,
+        failure="each says so in its next checkpoint",
+    )
     left = tmp_path / "objects" / "wal" / "000000000000-dead" / "000000000001"
     printed = ""
     while "1 unreferenced objects, deleted" not in printed:
@@ -130,10 +132,11 @@ def test_a_cluster_whose_brokers_cannot_start_ends(tmp_path: Path) -> None:
 def await_rest(cluster: str) -> None:
     """Wait until all brokers lead something: no lanes move any more then."""
     asked = ("cluster", "status", "--cluster", cluster, "--format", "json")
-    deadline = time.monotonic() + 40
-    while not all(one["leads"] for one in json.loads(logmq(*asked)[1])["brokers"]):
-        assert time.monotonic() < deadline, "lanes are not spread"
-        time.sleep(0.3)
+    until(
+        lambda: all(one["leads"] for one in json.loads(logmq(*asked)[1])["brokers"]),
+        pause_s=0.3,
+        failure="lanes are not spread",
+    )
 
 
 def test_a_cluster_that_cannot_be_reached_is_explained() -> None:

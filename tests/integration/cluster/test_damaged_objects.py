@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
 COUNT = 36
 PER_OBJECT = 12

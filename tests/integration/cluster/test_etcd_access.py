@@ -15,11 +15,11 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 from etcd3aio.auth import AuthService
 from etcd3aio.maintenance import MaintenanceService
-from tests.certificates import Authority
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.ports import refusing_address
+from tests.support.certificates import Authority
+from tests.support.ports import refusing_address
 
 from logmq.errors import StartupError
 from logmq.storage.cluster import etcd_space

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
 
 def litter(root: Path) -> list[Path]:

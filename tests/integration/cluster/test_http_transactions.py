@@ -17,8 +17,8 @@ import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.driver import until
 from tests.oracle.wire import Wire
+from tests.support.waiting import until
 
 PARTITIONS = range(30)
 """So many that each of the brokers leads some."""

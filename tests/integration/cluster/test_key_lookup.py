@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.test_key_lookup import FLAGS, check_table
+from tests.integration.kafka.key_table import FLAGS, check_table
 
 
 @pytest.mark.long

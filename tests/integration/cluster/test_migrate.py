@@ -7,51 +7,18 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
-from uuid import uuid4
 
 import httpx
 import pytest
 from confluent_kafka import Consumer, Producer
 from tests.integration import stored_queue
 from tests.integration.broker import BrokerProcess, environment, logmq
-from tests.integration.cluster.processes import Etcd
+from tests.integration.cluster import migrating
+from tests.integration.cluster.migrating import Place
 
 from logmq.limits import GROUP_PARTITION_COUNT
 
-
-@dataclass
-class Place:
-    """A cluster of this test's own and a data directory."""
-
-    data: Path
-    cluster: str
-    objects: str
-
-    @property
-    def flags(self) -> list[str]:
-        return [f"--cluster={self.cluster}", f"--objects={self.objects}"]
-
-    @contextmanager
-    def local(self, name: str = "data") -> Iterator[BrokerProcess]:
-        with BrokerProcess(self.data / name) as broker:
-            yield broker
-
-    @contextmanager
-    def clustered(self) -> Iterator[BrokerProcess]:
-        with BrokerProcess(self.data / "unused", *self.flags) as broker:
-            yield broker
-
-    def migrate(self, direction: str, *more: str, name: str = "data") -> tuple[int, str]:
-        return logmq("migrate", direction, f"--data-dir={self.data / name}", *self.flags, *more)
-
-
-@pytest.fixture
-def place(etcd: Etcd, tmp_path: Path) -> Place:
-    return Place(tmp_path, f"etcd://{etcd.address}/{uuid4().hex}", f"file://{tmp_path / 'objects'}")
+place = migrating.place
 
 
 def address(broker: BrokerProcess) -> str:

@@ -11,9 +11,9 @@ from tests.integration.cluster import test_python_api
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.integration.python.conftest import name  # noqa: F401
-from tests.integration.python.logs import until
+from tests.integration.python.queues import counts
 from tests.integration.python.test_jobs import *  # noqa: F403
-from tests.integration.python.test_jobs import counts
+from tests.support.waiting import until
 
 import logmq
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.exposition import Exposition
+from tests.integration.cluster.asking import http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_three_brokers import http
-from tests.integration.kafka.driver import until
 from tests.integration.line_client import LineClient
+from tests.support.exposition import Exposition
+from tests.support.waiting import until
 
 QUEUE = "/groups/g/queues/t"
 

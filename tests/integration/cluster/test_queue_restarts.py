@@ -14,11 +14,11 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 import pytest
+from tests.integration.cluster.asking import http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_three_brokers import http
-from tests.integration.kafka.driver import until
 from tests.integration.line_client import LineClient
+from tests.support.waiting import until
 
 import logmq
 

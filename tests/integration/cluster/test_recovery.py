@@ -10,11 +10,11 @@ import httpx
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.integration.broker import BrokerProcess, logmq, run
+from tests.integration.cluster.asking import answers, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd, Seaweed
-from tests.integration.cluster.test_rolling_upgrade import earlier  # noqa: F401 - a fixture
-from tests.integration.cluster.test_three_brokers import answers, http
-from tests.integration.test_schema_registry import register, url_of
+from tests.integration.cluster.releases import earlier  # noqa: F401 - a fixture
+from tests.integration.registry_calls import register, url_of
 
 pytestmark = pytest.mark.long
 

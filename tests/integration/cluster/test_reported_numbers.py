@@ -10,11 +10,11 @@ from pathlib import Path
 import httpx
 import pytest
 from confluent_kafka import Producer
-from tests.exposition import Exposition
+from tests.integration.cluster.asking import PARTITIONS, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_three_brokers import PARTITIONS, http
-from tests.integration.kafka.driver import until
+from tests.support.exposition import Exposition
+from tests.support.waiting import until
 
 
 def fill(port: int) -> None:

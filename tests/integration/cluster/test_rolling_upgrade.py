@@ -2,42 +2,24 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
-import tarfile
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
-from io import BytesIO
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import run
+from tests.integration.cluster import releases
+from tests.integration.cluster.asking import PARTITIONS, answers, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.commit_load import CommitLoad
 from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_three_brokers import PARTITIONS, answers, http
 from tests.integration.cluster.text_load import Writer
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
-EARLIER = [
-    "15bfd6aaf2b302c924f141a42bec4e6d3a1dc328",
-    "8f6648a5aecf17324167840b1e656aca7d52fb0b",
-    "7669927c796e9ce49b38ba9f61548d77d840b2ba",
-    "a832b4db0fe40facae1d6c73dd3f9417c937cef1",
-]
-"""The commits whose brokers are replaced: one for each earlier version of the stored formats."""
-
-
-@pytest.fixture(params=EARLIER, ids=lambda commit: commit[:8])
-def earlier(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
-    """The variables that make a broker one of the earlier version."""
-    command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{request.param}:src"]
-    archive = subprocess.run(command, capture_output=True, check=True).stdout
-    with tarfile.open(fileobj=BytesIO(archive)) as sources:
-        sources.extractall(tmp_path / "earlier", filter="data")
-    return {"PYTHONPATH": str(tmp_path / "earlier")}
+earlier = releases.earlier
 
 
 @pytest.mark.long

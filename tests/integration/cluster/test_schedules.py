@@ -10,9 +10,9 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_migrate import Place, place  # noqa: F401 - a fixture
-from tests.integration.cluster.test_rolling_upgrade import EARLIER, earlier  # noqa: F401 - a fixture
+from tests.integration.cluster.releases import EARLIER, earlier  # noqa: F401 - a fixture
 
 import logmq
 from logmq.model import SCHEDULES_TOPIC

@@ -8,10 +8,10 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_migrate import Place, place  # noqa: F401 - a fixture
-from tests.integration.cluster.test_rolling_upgrade import EARLIER, earlier  # noqa: F401 - a fixture
-from tests.integration.test_schema_registry import ask, register, url_of
+from tests.integration.cluster.releases import EARLIER, earlier  # noqa: F401 - a fixture
+from tests.integration.registry_calls import ask, register, url_of
 from tests.unit.protocols.http.registry.stage import holding, record
 
 from logmq.model import SCHEMAS_TOPIC

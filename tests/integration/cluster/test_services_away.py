@@ -14,7 +14,7 @@ from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.text_load import Writer
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.needs("etcd")
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.processes import Etcd
-from tests.integration.kafka.driver import until
-from tests.integration.test_stored_deletions import unpack
-from tests.ports import free_ports
+from tests.integration.unpacking import unpack
+from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 
 def check(broker: BrokerProcess) -> None:

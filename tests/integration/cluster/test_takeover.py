@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.processes import Etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.integration.cluster.text_load import Writer
+from tests.support.certificates import Authority
 
 from logmq.storage.cluster.inspection import look
 

@@ -22,15 +22,14 @@ import httpx
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from tests.group_members import leave
+from tests.integration.cluster.asking import PARTITIONS, answers, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.integration.line_client import LineClient
+from tests.support.group_members import leave
+from tests.support.waiting import until
 from tests.unit.protocols.kafka.kafka_session import decode_response, encode_request, metadata_fields
 from websockets.sync.client import connect
-
-PARTITIONS = 30
-"""So many that each of three brokers leads some, whatever their names: all but once in 60,000 runs."""
 
 
 @pytest.fixture(scope="module")
@@ -39,23 +38,6 @@ def three(etcd: Etcd, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brok
     with Brokers(tmp_path_factory.mktemp("three"), etcd.address) as brokers:
         brokers.start_some(3)
         yield brokers
-
-
-def http(port: int, method: str, path: str, body: Any = None) -> Any:
-    """A request, and what its answer's JSON says."""
-    data = None if body is None else json.dumps(body).encode()
-    headers = {"content-type": "application/json"}
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, headers, method=method)
-    with urllib.request.urlopen(request, timeout=40) as answer:
-        read = answer.read()
-    return json.loads(read) if read else None
-
-
-def answers(port: int, commands: list[str]) -> list[bytes]:
-    """All lines of the answers to some commands."""
-    with LineClient(port) as client:
-        client.send("".join(f"{command}\n" for command in [*commands, "QUIT"]).encode())
-        return client.rest().splitlines()
 
 
 def kafka_topics(port: int) -> set[str]:
@@ -270,17 +252,18 @@ class Seen:
         return sum(map(len, self.acknowledged.values()))
 
     def await_more(self, count: int, timeout_s: float = 40) -> None:
-        wanted, deadline = self.count() + count, time.monotonic() + timeout_s
-        while self.count() < wanted:
-            assert time.monotonic() < deadline, "nothing is acknowledged any more"
-            time.sleep(0.02)
+        wanted = self.count() + count
+        until(lambda: self.count() >= wanted, timeout_s, failure="nothing is acknowledged any more")
 
     def await_reader(self, reader: str, timeout_s: float = 40) -> None:
         """Wait until a reader has seen all that was acknowledged, each once and in order."""
-        deadline = time.monotonic() + timeout_s
-        while any(len(self.by_reader[reader][index]) < len(values) for index, values in self.acknowledged.items()):
-            assert time.monotonic() < deadline, f"{reader} does not get everything"
-            time.sleep(0.02)
+        until(
+            lambda: (
+                not any(len(self.by_reader[reader][index]) < len(values) for index, values in self.acknowledged.items())
+            ),
+            timeout_s,
+            failure=f"{reader} does not get everything",
+        )
         for index, values in self.acknowledged.items():
             found = self.by_reader[reader][index]
             assert [offset for offset, _ in found] == list(range(len(found))), reader

@@ -3,27 +3,19 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import defaultdict
-from collections.abc import Callable
 from pathlib import Path
 
 import httpx
 import pytest
 from confluent_kafka import Consumer, Message, Producer
+from tests.integration.cluster.asking import answers
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.test_three_brokers import answers
+from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq
 
 PARTITIONS = 12
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 @pytest.mark.long

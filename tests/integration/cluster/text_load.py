@@ -6,6 +6,7 @@ import threading
 import time
 
 from tests.integration.broker import BrokerProcess
+from tests.support.waiting import until
 
 
 class Writer:
@@ -46,10 +47,7 @@ class Writer:
     def await_count(self, count: int) -> None:
         """Wait until so many are acknowledged."""
         wanted = len(self.acknowledged) + count
-        deadline = time.monotonic() + 30
-        while len(self.acknowledged) < wanted:
-            assert time.monotonic() < deadline, "nothing is acknowledged any more"
-            time.sleep(0.01)
+        until(lambda: len(self.acknowledged) >= wanted, failure="nothing is acknowledged any more")
 
     def audit(self, broker: BrokerProcess) -> None:
         """Every acknowledged number is at its offset."""

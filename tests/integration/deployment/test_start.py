@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.certificates import Authority
 from tests.integration.deployment import shipped
 from tests.integration.deployment.container import Container, Network, Surroundings
 from tests.integration.output import Output
+from tests.support.certificates import Authority
 
 READY = r"ready on \S+:8080"
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import environment
 from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
-from tests.ports import refusing_address
+from tests.support.ports import refusing_address
 
 ROOT = Path(__file__).parents[3]
 

@@ -18,6 +18,7 @@ import pytest
 import time_machine
 import uvicorn
 from confluent_kafka import Producer
+from tests.support.waiting import until
 from websockets.sync.client import connect
 
 import logmq
@@ -41,14 +42,6 @@ def program(tmp_path: Path) -> Program:
         return done.stdout.splitlines()
 
     return run
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    for _ in range(2000):
-        if condition():
-            return
-        time.sleep(0.01)
-    pytest.fail("it did not happen")
 
 
 def payloads(broker: logmq.Broker, topic: str) -> list[bytes]:
@@ -328,7 +321,7 @@ def look_for_expired_messages(broker: logmq.Broker, name: str) -> None:
     for suffix in "ab":  # the first look may have begun earlier
         broker.create_topic(name + suffix, 1, {"retention.ms": 1})
         broker.append(name + suffix, "expires")
-        wait_until(lambda topic=name + suffix: not payloads(broker, topic))
+        until(lambda topic=name + suffix: not payloads(broker, topic))
 
 
 @pytest.mark.parametrize("tool", TOOLS)
@@ -385,9 +378,9 @@ def test_new_records_are_fresh_after_time_was_moved() -> None:
         broker.create_topic("orders", 1, {"retention.ms": "7d"})
         by_librdkafka(broker, "orders", "old")
         broker.move_time(8 * 86_400)
-        wait_until(lambda: not payloads(broker, "orders"))
+        until(lambda: not payloads(broker, "orders"))
         by_librdkafka(broker, "orders", "new")
         look_for_expired_messages(broker, "probe")
         assert payloads(broker, "orders") == [b"new"]
         broker.move_time(8 * 86_400)
-        wait_until(lambda: not payloads(broker, "orders"))
+        until(lambda: not payloads(broker, "orders"))

@@ -6,7 +6,7 @@ import socket
 
 import httpx
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.driver import until
+from tests.support.waiting import until
 
 QUEUE = "/groups/mailers/queues/emails"
 TAKE = f"POST {QUEUE}/take?timeout_ms=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()

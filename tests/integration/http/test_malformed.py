@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
+from tests.support.waiting import until
 
 POST = b"POST /topics HTTP/1.1\r\n" + HOST
 GET = b"GET /topics HTTP/1.1\r\n" + HOST
@@ -303,10 +304,7 @@ def test_disconnected_clients_leave_nothing_behind(broker: BrokerProcess) -> Non
                 time.sleep(0.02)
                 if reset:  # close sends RST instead of FIN
                     client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    deadline = time.monotonic() + 20
-    while broker.descriptor_count() > before and time.monotonic() < deadline:
-        time.sleep(0.05)
-    assert broker.descriptor_count() <= before
+    until(lambda: broker.descriptor_count() <= before, 20)
 
 
 def test_a_client_that_does_not_read_is_dropped(broker: BrokerProcess) -> None:

@@ -14,7 +14,6 @@ import subprocess
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from time import monotonic, sleep
 from types import TracebackType
 from typing import Any, Self
 
@@ -166,11 +165,3 @@ class Driver:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self.kill()
-
-
-def until(condition: Callable[[], bool], timeout_s: float = 30.0) -> None:
-    """Wait for what other processes will bring about. Raises: AssertionError when it does not come."""
-    deadline = monotonic() + timeout_s
-    while not condition():
-        assert monotonic() < deadline, f"this did not come true within {timeout_s} s"
-        sleep(0.05)

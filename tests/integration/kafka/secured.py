@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess, run
+from tests.support.certificates import Authority
 
 USER, PASSWORD = "root", "correct horse"
 

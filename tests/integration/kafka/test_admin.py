@@ -8,8 +8,9 @@ from functools import partial
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
-from tests.integration.kafka.driver import EARLIEST, ClientError, Driver, until
+from tests.integration.kafka.driver import EARLIEST, ClientError, Driver
 from tests.integration.kafka.message import Message
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

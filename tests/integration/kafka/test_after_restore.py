@@ -9,9 +9,10 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 from tests.integration.kafka.clients import CLIENTS, Client
-from tests.integration.kafka.driver import ClientError, Driver, until
+from tests.integration.kafka.driver import ClientError, Driver
 from tests.integration.kafka.message import Message
 from tests.integration.restored import KEPT, LOST, NEW, RestorableBroker, restorable
+from tests.support.waiting import until
 
 import logmq
 

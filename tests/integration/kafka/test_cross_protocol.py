@@ -7,8 +7,9 @@ from collections.abc import Callable
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.driver import LATEST, ClientError, Driver, until
+from tests.integration.kafka.driver import LATEST, ClientError, Driver
 from tests.integration.kafka.message import Message
+from tests.support.waiting import until
 
 FRAME_HEAD = 4
 REFUSED = re.compile(r"plain topic|validate record|invalid.?record|be rejected|UnknownError", re.IGNORECASE)

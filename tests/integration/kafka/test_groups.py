@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain
 from time import monotonic
 
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
-from tests.integration.kafka.driver import Driver, until
-from tests.integration.kafka.message import Message
+from tests.integration.kafka.driver import Driver
+from tests.integration.kafka.members import ALL, balanced, numbered, values
 from tests.integration.kafka.secured import Way, opened
+from tests.support.waiting import until
 
-PARTITIONS = 12
-ALL = list(range(PARTITIONS))
 FIRST_MESSAGE_S = 3.0
 """In a new group, clients' own delays included; the broker adds none."""
 
@@ -36,26 +34,9 @@ def protocol(client_kind: Client, request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def numbered(first: int, last: int) -> list[Message]:
-    """Messages whose values are numbers, over all partitions in turn."""
-    return [Message(b"%d" % number, partition=number % PARTITIONS) for number in range(first, last)]
-
-
 def assignments(members: Sequence[Driver]) -> list[int]:
     """The partitions of all members together."""
     return sorted(partition for member in members for partition in member.assigned())
-
-
-def values(members: Sequence[Driver]) -> Counter[int]:
-    """How often each number was received."""
-    return Counter(int(message.value or b"-1") for member in members for message in member.received())
-
-
-def balanced(members: Sequence[Driver]) -> bool:
-    """Whether each partition has one member, and each member about as many as any other."""
-    assigned = [member.assigned() for member in members]  # asked once: between two looks a member may join
-    counts = [len(partitions) for partitions in assigned]
-    return sorted(chain.from_iterable(assigned)) == ALL and max(counts) - min(counts) <= 1
 
 
 def test_three_members_join_leave_and_crash(

@@ -11,8 +11,8 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from tests.faults.campaign import free_port
 from tests.integration.broker import BrokerProcess
-from tests.integration.kafka.driver import until
 from tests.integration.kafka.java_program import JavaProgram
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import CLIENTS, Client
-from tests.integration.kafka.driver import Driver, until
-from tests.integration.kafka.test_groups import balanced, numbered, values
+from tests.integration.kafka.driver import Driver
+from tests.integration.kafka.members import balanced, numbered, values
+from tests.support.waiting import until
 
 NEW = CLIENTS[0]
 """confluent-kafka speaks both protocols."""

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
-from tests.integration.kafka.driver import Driver, until
+from tests.integration.kafka.driver import Driver
 from tests.integration.kafka.message import Message
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 MANY = 4_000
 

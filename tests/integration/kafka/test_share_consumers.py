@@ -16,7 +16,7 @@ from tests.integration.cluster.processes import Etcd
 from tests.integration.kafka.java_program import JavaProgram
 from tests.oracle.routing import Coordinator, Leader, Router
 from tests.oracle.wire import poll
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, produce_fields
 
 from logmq.wire.jobs import records_of

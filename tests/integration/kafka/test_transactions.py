@@ -8,8 +8,9 @@ from collections.abc import Callable
 
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import Client
-from tests.integration.kafka.driver import Driver, until
+from tests.integration.kafka.driver import Driver
 from tests.integration.kafka.message import Message
+from tests.support.waiting import until
 
 
 def seen_over_http(broker: BrokerProcess, topic: str) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 
 from tests.faults.history import History, Message, Partition, Reading, message_of, payload_of
 from tests.faults.history_checker import check
-from tests.integration.python.logs import until
+from tests.support.waiting import until
 
 _PARTITION_COUNT = 4
 

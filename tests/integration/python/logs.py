@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -91,11 +90,3 @@ class Awaited:
     def _wrapped(self, result: Any) -> Any:
         is_asynchronous = type(result).__module__ in {"logmq.api.async_client", "logmq.api.jobs.asynchronous"}
         return Awaited(result, self._loop) if is_asynchronous else result
-
-
-def until(is_so: Callable[[], object]) -> None:
-    """Return when something is so, which another thread or process brings about."""
-    deadline = time.monotonic() + 90
-    while not is_so():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)

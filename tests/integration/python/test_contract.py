@@ -15,7 +15,7 @@ import msgspec
 import pydantic
 import pytest
 from aiokafka.partitioner import murmur2
-from tests.integration.python.logs import until
+from tests.support.waiting import until
 
 import logmq
 from logmq.client import Client as TextClient

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.integration.python.logs import opened, until
-from tests.ports import free_ports, refusing_address
+from tests.integration.python.logs import opened
+from tests.support.ports import free_ports, refusing_address
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.session import timeouts

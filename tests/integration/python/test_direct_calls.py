@@ -3,30 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import socket
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.certificates import Authority
-from tests.integration.python.logs import until
-from tests.integration.python.test_hosts import add_root, output_of
-from tests.integration.python.test_jobs import counts, filled
+from tests.integration.python import direct_calls
+from tests.integration.python.direct_calls import ctrl_c, signalled, values, warmed_up
+from tests.integration.python.programs import add_root, output_of
+from tests.integration.python.queues import counts, filled
+from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.api.kafka.requests import INIT_PRODUCER_ID
-from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ConnectionLost
 from logmq.testing import Broker
+
+handovers = direct_calls.handovers
+
 
 DELAY_S = 0.4
 """How long the broker holds back an answer, so that a test can act in the middle of a call."""
@@ -46,59 +47,12 @@ def log(broker: Broker) -> Iterator[logmq.Client]:
     broker.cut_connections()  # or stopping would wait for the answers that are held back
 
 
-@pytest.fixture
-def handovers(monkeypatch: pytest.MonkeyPatch) -> list[object]:
-    """What the test's own thread has handed to the threads of clients."""
-    handed, call_soon = [], SessionThread.call_soon
-
-    def noted(runner: SessionThread, work: Callable[[], object]) -> None:
-        if threading.current_thread() is threading.main_thread():
-            handed.append(work)
-        call_soon(runner, work)
-
-    monkeypatch.setattr(SessionThread, "call_soon", noted)
-    return handed
-
-
-def warmed_up(log: logmq.Log, name: str) -> logmq.Topic[bytes]:
-    """A topic with two messages, after which a send is made directly."""
-    topic = log.topic(name)
-    topic.send(b"0")
-    topic.send(b"1")
-    return topic
-
-
-def values(log: logmq.Log, name: str) -> list[bytes]:
-    return [message.value for message in log.topic(name).read()]
-
-
 def has_stored(broker: Broker, name: str, count: int) -> Callable[[], bool]:
     return lambda: broker.describe_topic(name).partitions[0].end_offset == count
 
 
 def is_running(broker: Broker, name: str) -> Callable[[], bool]:
     return lambda: broker.queue(name, name).info().running == 1
-
-
-@contextmanager
-def signalled(once: Callable[[], bool], handler: Callable[[], object]) -> Iterator[None]:
-    """Run `handler` as a signal handler within this block, as soon as a condition holds."""
-
-    def send() -> None:
-        until(once)
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
-
-    before = signal.signal(signal.SIGUSR1, lambda *_: handler())
-    try:
-        with ThreadPoolExecutor(1) as pool:
-            pool.submit(send)
-            yield
-    finally:
-        signal.signal(signal.SIGUSR1, before)
-
-
-def ctrl_c() -> None:
-    raise KeyboardInterrupt
 
 
 # -- the common path ---------------------------------------------------------------------------------------------------

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from tests.integration.broker import environment
 from tests.integration.python.logs import opened
-from tests.integration.python.test_hosts import add_root
-from tests.ports import refusing_address
+from tests.integration.python.programs import add_root
+from tests.support.ports import refusing_address
 
 import logmq
 

@@ -15,9 +15,10 @@ import httpx
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.python.load import check_under_faults
-from tests.integration.python.logs import KINDS, opened, until
-from tests.integration.python.test_hosts import add_root
-from tests.ports import free_ports, refusing_address
+from tests.integration.python.logs import KINDS, opened
+from tests.integration.python.programs import add_root
+from tests.support.ports import free_ports, refusing_address
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.cluster import CoordinatorClient

@@ -16,29 +16,15 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.certificates import Authority
 from tests.integration.broker import BrokerProcess, environment, run
-from tests.integration.python.logs import until
-from tests.ports import free_ports, refusing_address
+from tests.integration.python.programs import add_root, output_of, program
+from tests.support.certificates import Authority
+from tests.support.ports import free_ports, refusing_address
+from tests.support.waiting import until
 
 import logmq
 
 WITHOUT_STREAMS = ["/bin/sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
-
-
-def program(text: str) -> list[str]:
-    return [sys.executable, "-W", "error", "-W", "ignore::DeprecationWarning", "-c", textwrap.dedent(text)]
-
-
-def output_of(text: str, broker: logmq.Broker) -> str:
-    code, output = run(program(text), variables={"LOGMQ_SERVER": broker.address})
-    assert code == 0, output
-    return output
-
-
-def add_root(data: Path) -> None:
-    add = [sys.executable, "-m", "logmq", "user", "add", "root", "--superuser", "--data-dir", str(data)]
-    subprocess.run(add, input=b"correct horse\n", env=environment(), check=True, capture_output=True)
 
 
 async def test_the_blocking_client_works_inside_an_event_loop(broker: logmq.Broker, name: str) -> None:

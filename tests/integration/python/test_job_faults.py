@@ -16,10 +16,11 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.certificates import Authority
-from tests.integration.python.logs import opened, until
-from tests.integration.python.test_hosts import add_root, program
-from tests.integration.python.test_jobs import counts, filled
+from tests.integration.python.logs import opened
+from tests.integration.python.programs import add_root, program
+from tests.integration.python.queues import counts, filled
+from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.job_links import JobLinks

@@ -6,22 +6,18 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 from tests.integration.line_client import LineClient
-from tests.integration.python.logs import KINDS, opened, until
+from tests.integration.python.logs import KINDS, opened
+from tests.integration.python.queues import Email, counts, filled
+from tests.support.waiting import until
 
 import logmq
 import logmq.testing
 from logmq.client import Client as TextClient
-
-
-@dataclass
-class Email:
-    to: str
 
 
 @pytest.fixture(scope="module")
@@ -34,22 +30,6 @@ def broker() -> Iterator[logmq.testing.Broker]:
 def log(request: pytest.FixtureRequest, broker: logmq.Broker) -> Iterator[Any]:
     with opened(request.param, broker, broker.address) as log:
         yield log
-
-
-def counts(queue: Any) -> tuple[int, int, int, int]:
-    """Ready, delayed, running and dead jobs."""
-    info = queue.info()
-    return info.ready, info.delayed, info.running, info.dead
-
-
-def filled(log: Any, name: str, *values: bytes, **settings: Any) -> tuple[Any, Any]:
-    """A topic with these jobs, and the queue of the group with the same name."""
-    topic, queue = log.topic(name), log.queue(name, name)
-    if settings:
-        queue.configure(**settings)
-    topic.send_many(values)
-    queue.create()
-    return topic, queue
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -17,9 +17,9 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 from tests.integration.broker import run
-from tests.integration.python.logs import until
-from tests.integration.python.test_hosts import program
-from tests.integration.python.test_jobs import counts, filled
+from tests.integration.python.programs import program
+from tests.integration.python.queues import counts, filled
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.cluster import ClusterClient

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.integration.python.logs import opened, until
+from tests.integration.python.direct_calls import ctrl_c, handovers, signalled, values, warmed_up  # noqa: F401
+from tests.integration.python.logs import opened
 from tests.integration.python.network import Network
-from tests.integration.python.test_direct_calls import ctrl_c, handovers, signalled, values, warmed_up  # noqa: F401
-from tests.integration.python.test_jobs import filled
+from tests.integration.python.queues import filled
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.cluster import ClusterClient

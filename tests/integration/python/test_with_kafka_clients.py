@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import Consumer, Producer
-from tests.integration.python.logs import until
+from tests.support.waiting import until
 
 import logmq
 

@@ -16,9 +16,10 @@ from typing import Any
 
 import pytest
 from tests.integration.broker import environment
-from tests.integration.python.logs import KINDS, Awaited, opened, until
-from tests.integration.python.test_hosts import output_of, program
-from tests.integration.python.test_jobs import Email, counts, filled
+from tests.integration.python.logs import KINDS, Awaited, opened
+from tests.integration.python.programs import output_of, program
+from tests.integration.python.queues import Email, counts, filled
+from tests.support.waiting import until
 
 import logmq
 from logmq.api.jobs.worker import Hold

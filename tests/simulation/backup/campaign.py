@@ -12,10 +12,10 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
-from tests.contract.stores import MovedClock
 from tests.simulation.backup.bucket import Bucket, Connection
 from tests.simulation.backup.host import Host, small_limits
 from tests.simulation.disk import PowerCut
+from tests.support.clocks import MovedClock
 
 from logmq.errors import Unavailable
 from logmq.storage.local.backup import catalog

@@ -6,9 +6,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.simulation.backup.bucket import Bucket
 from tests.simulation.backup.host import Host, small_limits
+from tests.support.clocks import MovedClock
 
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.restore import Outcome, restore

@@ -10,11 +10,11 @@ from random import Random
 from tempfile import mkdtemp
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.contract.transactions import marker, part
 from tests.simulation.disk import PowerCut, SimulatedDisk
 from tests.simulation.small_limits import SmallLimits
 from tests.simulation.workload import make_append
+from tests.support.clocks import MovedClock
 
 from logmq.broker.topics import Topics
 from logmq.config import Config

@@ -1,19 +1,12 @@
 """The store is away for an hour: the broker keeps serving, warns, and catches up."""
 
-import asyncio
-from collections.abc import Callable
-
 import pytest
 from msgspec.structs import replace
 from tests.simulation.backup.host import CONFIG
+from tests.support.waiting import eventually
 
 from logmq.storage.local.backup.continuous import ContinuousBackup
 from logmq.storage.local.backup.ownership import Note
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110 - it depends on threads
-        await asyncio.sleep(0.001)
 
 
 @pytest.mark.slow
@@ -24,7 +17,7 @@ async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(s
     await host.topics.create("short", format=None, overrides={"retention.ms": "5m"})
     await host.topics.create("keys", format=None, overrides={"cleanup.policy": "compact"})
     await host.put("short", b"early" * 500)
-    await until(lambda: backup._covered.changes == host.source.now().changes)
+    await eventually(lambda: backup._covered.changes == host.source.now().changes)
     bucket.away, began_ms, objects = True, site.clock.ms, set(bucket.objects)
     while site.clock.ms < began_ms + 3600_000:
         await host.put("short", b"x" * 500)
@@ -32,7 +25,7 @@ async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(s
         await host._maintain()
         await host.settle()
     failures = backup.statistics().failed_requests
-    await until(lambda: backup.statistics().failed_requests > failures)
+    await eventually(lambda: backup.statistics().failed_requests > failures)
     found = backup.statistics()
     assert (found.state, found.error, found.lag_s >= 3600) == ("failing", "the object store does not answer", True)
     assert 30 <= caplog.text.count("the backup is not working") <= 61
@@ -41,7 +34,7 @@ async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(s
     assert set(bucket.objects) == objects
 
     bucket.away = False
-    await until(lambda: backup.statistics().state == "ok" and not backup.statistics().lag_s)
+    await eventually(lambda: backup.statistics().state == "ok" and not backup.statistics().lag_s)
     await backup.close()
     restored, outcome = await site.restore()
     assert outcome.findings() == []
@@ -66,7 +59,7 @@ async def test_a_briefly_wrong_date_does_not_affect_the_time_of_later_points(sit
     for clock.wrong_by_ms in (365 * 86_400_000, 0):
         clock.ms += 1000
         await host.meta.change_entries("user", {"alice": str(clock.ms)})
-        await until(lambda: backup._covered.changes == host.source.now().changes)
+        await eventually(lambda: backup._covered.changes == host.source.now().changes)
     await backup.close()
     restored, outcome = await site.restore(clock.now_ms())
     assert (outcome.point.time_ms, await restored.state()) == (clock.now_ms(), await host.state())

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 from tests.simulation.backup.host import CONFIG
-from tests.simulation.backup.test_outage import until
+from tests.support.waiting import eventually
 
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord, encode
@@ -69,9 +69,9 @@ async def test_new_messages_are_backed_up_while_a_rewritten_file_is_uploading(si
     await fill(host, how)
     backup = await start(site)
     link, rewriting = SlowLink(site.bucket), asyncio.create_task(rewrite(host, how))
-    await until(lambda: link.held)
+    await eventually(lambda: link.held)
     await host.put("tiny", b"new")
-    await until(lambda: backup._covered.changes == host.source.now().changes)
+    await eventually(lambda: backup._covered.changes == host.source.now().changes)
     assert await (await site.restore())[0].state() == await host.state()
 
     link.opened.set()
@@ -88,9 +88,9 @@ async def test_rewriting_does_not_wait_for_a_backup_that_is_behind(site, how):
     await fill(site.host, how)
     backup = await start(site)
     link, rewriting = SlowLink(site.bucket), asyncio.create_task(rewrite(site.host, how))
-    await until(lambda: link.held)
+    await eventually(lambda: link.held)
     await site.host.put("tiny", VALUE)
-    await until(lambda: link.held > 1)
+    await eventually(lambda: link.held > 1)
     site.clock.ms += 11_000
     assert backup.statistics().state == "behind"
     await rewriting
@@ -106,7 +106,7 @@ async def test_cleanup_keeps_staged_uploads_that_no_point_uses_yet(site):
     await site.wait(300_000, 300_000)
     with site.writer.staging.attached(lambda: True):
         link, rewriting = SlowLink(site.bucket, 1), asyncio.create_task(rewrite(site.host, "convert"))
-        await until(lambda: link.held > 1)
+        await eventually(lambda: link.held > 1)
         await site.ship("other", b"x")
         await site.host.topics.drop("other")
         del site.bucket.put  # tidying is not held
@@ -124,7 +124,7 @@ async def test_staged_uploads_of_a_deleted_topic_are_erased(site):
     await site.writer.ship()
     with site.writer.staging.attached(lambda: True):
         link, rewriting = SlowLink(site.bucket, 1), asyncio.create_task(rewrite(site.host, "convert"))
-        await until(lambda: link.held > 1)
+        await eventually(lambda: link.held > 1)
         await site.host.topics.drop("big")
         await asyncio.gather(rewriting, return_exceptions=True)
         del site.bucket.put

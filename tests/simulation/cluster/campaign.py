@@ -15,13 +15,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
 
-from tests.batches import with_producer
 from tests.simulation.cluster.administrator import Administrator
 from tests.simulation.cluster.machine import Machine, make_member
 from tests.simulation.cluster.network import Network
 from tests.simulation.cluster.sweeper import sweep
-from tests.simulation.cluster.virtual_time import LoopClock
+from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, World
+from tests.support.batches import with_producer
+from tests.support.clocks import LoopClock
 
 from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, Throttled, Unavailable
 from logmq.model import Format, TopicPartition
@@ -508,3 +509,9 @@ def _records(partition: TopicPartition, first_offset: int, data: bytes) -> list[
 def _probe() -> Append:
     data, starts = frames.encode([b"probe"])
     return Append(PLAIN[0], data, starts, starts, len(data))
+
+
+def live(seed: int, length_s: float = 120.0) -> Ledger:
+    ledger = run(Campaign(seed, length_s).run())
+    assert not ledger.violations, (seed, ledger.violations[:5])
+    return ledger

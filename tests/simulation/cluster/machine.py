@@ -10,8 +10,8 @@ from functools import partial
 from random import Random
 
 from tests.simulation.cluster.network import Connections, Network
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Link, LinkObjects
+from tests.support.clocks import LoopClock
 
 from logmq.config import Config
 from logmq.errors import LogMQError, NotLeader, Unavailable

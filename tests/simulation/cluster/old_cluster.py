@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 
 from tests.simulation.cluster.machine import CONFIG
 from tests.simulation.cluster.world import World
-from tests.unit.protocols.kafka.kafka_session import HeldBroker, MovedClock, Stage, fetch_fields
+from tests.support.clocks import SplitClock
+from tests.unit.protocols.kafka.kafka_session import HeldBroker, Stage, fetch_fields
 from tests.unit.storage.cluster.brokers import Broker, settled
 
 from logmq.broker.broker import BrokerCore
@@ -186,7 +187,7 @@ async def costs(days: int, partition_count: int) -> dict[str, dict[str, float]]:
 async def serving(world: World) -> AsyncIterator[Stage]:
     """A broker with empty caches, for clients."""
     broker = await started(world, "serving")
-    clock = MovedClock()
+    clock = SplitClock()
     core = await BrokerCore.start(broker.member.meta, broker.member.store, CONFIG, clock)
     security = await Security.open(broker.member.meta, CONFIG, clock)
     intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())

@@ -14,8 +14,8 @@ from random import Random
 from typing import TypeVar
 
 from tests.contract.stores import Bench, lead_all
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import World
+from tests.support.clocks import LoopClock
 
 from logmq.config import Config, topic_settings
 from logmq.model import Format, Octets, TopicPartition

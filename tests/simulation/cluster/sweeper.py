@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Link, LinkObjects
+from tests.support.clocks import LoopClock
 
 from logmq.storage.cluster import garbage
 from logmq.storage.cluster.collector import Collector

@@ -10,7 +10,7 @@ from tests.simulation.cluster.administrator import Administrator
 from tests.simulation.cluster.campaign import BATCHED, PLAIN, Campaign
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
-from tests.unit.storage.cluster.test_cluster_backup import back_up, restored
+from tests.unit.storage.cluster.backups import back_up, restored
 
 
 class BackedUp(Campaign):

@@ -3,14 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.cluster.campaign import SHORT_S, SHORT_SEEDS, Campaign, Ledger
-from tests.simulation.cluster.virtual_time import run
-
-
-def live(seed: int, length_s: float = 120.0) -> Ledger:
-    ledger = run(Campaign(seed, length_s).run())
-    assert not ledger.violations, (seed, ledger.violations[:5])
-    return ledger
+from tests.simulation.cluster.campaign import SHORT_S, SHORT_SEEDS, live
 
 
 def test_nothing_is_lost_doubled_or_forked() -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.cluster.test_cluster_faults import live
+from tests.simulation.cluster.campaign import live
 from tests.simulation.seeds import more_at_length
-from tests.unit.storage.cluster.test_compaction import small
+from tests.unit.storage.cluster.compacting import small
 
 from logmq.storage.cluster import erasure
 

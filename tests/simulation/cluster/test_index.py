@@ -16,7 +16,7 @@ from tests.contract.stores import Bench, append, lead_all
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.seeds import more_at_length
-from tests.unit.storage.cluster.test_compaction import compact, leading, small
+from tests.unit.storage.cluster.compacting import compact, leading, small
 from tests.unit.storage.local.compaction.compacted_log import Writer, compacted_bench, records_in
 
 from logmq.config import topic_settings

@@ -7,9 +7,10 @@ import asyncio
 import pytest
 from tests.simulation.cluster.old_cluster import FIRST_MS, STORE_DELAY_S, aged, cold_fetch, costs, measured, serving
 from tests.simulation.cluster.virtual_time import run
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.live_session import subscribed
-from tests.unit.protocols.kafka.kafka_session import Stage, until
+from tests.unit.protocols.kafka.kafka_session import Stage
 
 from logmq.limits import PREFETCH_SIZE_MAX
 from logmq.protocols.http.context import HttpContext
@@ -58,7 +59,7 @@ async def take_a_job(stage: Stage) -> None:
 async def follow_over_http(stage: Stage) -> None:
     context = HttpContext(stage.broker, stage.security, stage.config, stage.clock)
     async with subscribed(HttpStage(stage.broker, stage.clock, context, None), Hub(context), "t") as (output, _):
-        await until(lambda: len(output.pieces) > PARTITIONS)
+        await eventually(lambda: len(output.pieces) > PARTITIONS)
     assert {event.data["partition"] for event in output.events} == set(range(PARTITIONS))
 
 

@@ -38,20 +38,6 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._virtual.now
 
 
-class LoopClock:
-    """The loop's time as a broker's clock."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, wrong_by_ms: int = 0) -> None:
-        self._loop = loop
-        self._start_ms = 1_800_000_000_000 + wrong_by_ms
-
-    def now_ms(self) -> int:
-        return self._start_ms + int(self._loop.time() * 1000)
-
-    def monotonic(self) -> float:
-        return self._loop.time()
-
-
 def run(main: Coroutine[Any, Any, T]) -> T:
     """Run to the end in virtual time."""
     loop = VirtualLoop()

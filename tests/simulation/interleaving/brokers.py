@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 from kio.serial import entity_reader
 from tests.simulation.cluster.machine import CONFIG, TTL_S, make_member
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.disk import SimulatedDisk
+from tests.support.clocks import LoopClock
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.tables.routing import Peering

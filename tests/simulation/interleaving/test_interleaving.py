@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import pytest
-from tests.simulation.interleaving import scheduler
 from tests.simulation.interleaving.brokers import Cluster
 from tests.simulation.interleaving.campaign import run_campaign
+from tests.simulation.interleaving.scenarios import ORDERS, in_cluster, undecided_count
 from tests.simulation.seeds import SEED_VARIABLE, seeds
-from tests.unit.broker.transactions.test_several_leaders import records
+from tests.unit.broker.transactions.several_leaders import records
 
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.pending import PendingOffsets
@@ -22,11 +21,9 @@ from logmq.broker.transactions import coordinator, transaction
 from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.broker.transactions.transaction import ProducerIdentity
 from logmq.limits import HANGING_CHECK_INTERVAL_S
-from logmq.model import Format, TopicPartition
 from logmq.storage.producers import Producers
 
 Patch = pytest.MonkeyPatch
-ORDERS = [TopicPartition("orders", index) for index in range(8)]
 
 
 def check(engine: str, seed: int, directory: Path) -> None:
@@ -110,23 +107,6 @@ def test_the_campaign_finds_a_planted_bug(
 
 
 # -- transactions without an owner, in a cluster -----------------------------------------------------------------------
-
-
-def in_cluster(test: Callable[[Cluster], Any]) -> None:
-    random = Random(1)
-
-    async def main() -> None:
-        cluster = Cluster(random, Path())
-        await cluster.start()
-        await cluster.servers[0].broker.topics.create("orders", format=Format.BATCH, partition_count=len(ORDERS))
-        await asyncio.sleep(1)
-        await test(cluster)
-
-    scheduler.run(main(), random)
-
-
-def undecided_count(cluster: Cluster) -> int:
-    return sum(len(server.broker.transactions.undecided()) for server in cluster.servers)
 
 
 @pytest.mark.parametrize("is_killed", [True, False])

@@ -9,7 +9,7 @@ from typing import Any, cast
 import msgspec
 import pytest
 from tests.contract.stores import Bench, SimulatedBackend
-from tests.unit.broker.groups.test_groups import StillMeta
+from tests.unit.broker.groups.surroundings import StillMeta
 from tests.unit.peers.network import Network
 
 from logmq.broker.groups.admin import GroupAdmin

@@ -15,8 +15,8 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from tests.integration.python.logs import until
-from tests.integration.python.test_jobs import counts, filled
+from tests.integration.python.queues import counts, filled
+from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq
 
 from logmq.cli.process_groups import Guard, stopping

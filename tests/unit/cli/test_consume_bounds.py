@@ -16,9 +16,13 @@ from contextlib import suppress
 
 import httpx
 import pytest
+from tests.unit.cli import stored_messages
 from tests.unit.cli.logmq_command import logmq
+from tests.unit.cli.stored_messages import store
 
 from logmq.testing import Broker
+
+server = stored_messages.server
 
 
 class Output(io.RawIOBase):
@@ -33,17 +37,6 @@ class Output(io.RawIOBase):
     def write(self, data: bytes) -> int:
         self._take(bytes(data))
         return len(data)
-
-
-@pytest.fixture(autouse=True)
-def server(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Commands use the shared broker."""
-    monkeypatch.setenv("LOGMQ_SERVER", logmq_broker.address)
-
-
-def store(broker: Broker, topic: str, count: int, value: str = "x", partition: int = 0) -> None:
-    records = [{"value": value, "partition": partition}] * count
-    httpx.post(f"http://{broker.address}/topics/{topic}/records", json={"records": records}).raise_for_status()
 
 
 @pytest.mark.parametrize(("stored_as", "form"), [("plain", "raw"), ("batch", "raw"), ("batch", "json")])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.unit.cli.logmq_command import logmq
-from tests.unit.cli.test_consume_bounds import server, store  # noqa: F401
+from tests.unit.cli.stored_messages import server, store  # noqa: F401
 
 from logmq.testing import Broker
 

@@ -8,7 +8,7 @@ import tracemalloc
 from pathlib import Path
 
 import pytest
-from tests.batches import with_producer
+from tests.support.batches import with_producer
 from tests.unit.cli.logmq_command import logmq
 
 from logmq.records import batches, frames

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.ports import refusing_address
+from tests.support.ports import refusing_address
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 

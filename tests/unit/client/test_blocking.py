@@ -6,7 +6,7 @@ import gc
 from collections.abc import Iterator
 
 import pytest
-from tests.ports import refusing_address
+from tests.support.ports import refusing_address
 from tests.unit.client.scripted_broker import ScriptedBroker, running_in_thread
 
 from logmq.client import CannotConnect, Client, Connection, Message, ServerError, TopicSummary

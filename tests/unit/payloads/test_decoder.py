@@ -14,10 +14,10 @@ from uuid import UUID
 import fastavro
 import pytest
 from fastavro.schema import fingerprint, to_parsing_canonical_form
-from tests.certificates import Authority
+from tests.support.certificates import Authority
+from tests.support.clocks import SplitClock
 from tests.unit.payloads.schema_registry import SchemaRegistry, schema_registry
 from tests.unit.payloads.shop import SHOP, descriptor_file, in_registry, message
-from tests.unit.protocols.kafka.kafka_session import MovedClock
 
 from logmq.config.payload_encoding import PayloadEncoding
 from logmq.payloads.avro import AvroSchema
@@ -52,7 +52,7 @@ async def decode(decoder: Decoder, value: bytes | None, encoding: str = "auto", 
 
 
 def decoder_for(registry: SchemaRegistry | None = None, schema_dir: Path | None = None, clock: Any = None) -> Decoder:
-    return Decoder(clock or MovedClock(), registry and registry.address, None, schema_dir)
+    return Decoder(clock or SplitClock(), registry and registry.address, None, schema_dir)
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ async def test_referenced_schemas_are_fetched_recursively() -> None:
 
 async def test_a_missing_schema_is_reported_and_retried_later() -> None:
     """Meanwhile the value is shown as it is stored."""
-    clock = MovedClock()
+    clock = SplitClock()
     async with schema_registry() as registry:
         decoder = decoder_for(registry, clock=clock)
         for _ in range(2):
@@ -195,7 +195,7 @@ async def test_an_unexpected_error_affects_only_its_record(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It is logged with its traceback."""
-    found = await decode(Decoder(MovedClock(), "http://a..b", None, None), framed(1, FIVE))
+    found = await decode(Decoder(SplitClock(), "http://a..b", None, None), framed(1, FIVE))
     assert (found.encoding, found.problem) == ("binary", UNEXPECTED)
     monkeypatch.setattr(AvroSchema, "decode", lambda *_: 1 // 0)
     async with schema_registry() as registry:
@@ -208,7 +208,7 @@ async def test_the_registry_url_may_have_a_login_and_a_path() -> None:
     """The login is sent, but never shown in a message."""
     async with schema_registry() as registry:
         address = registry.address.replace("//", "//key:a%40b@") + "/apis/v7/"
-        found = await decode(Decoder(MovedClock(), address, None, None), framed(1, FIVE))
+        found = await decode(Decoder(SplitClock(), address, None, None), framed(1, FIVE))
         assert registry.asked == ["/apis/v7/schemas/ids/1"]
         assert "Authorization: Basic a2V5OmFAYg==" in registry.heads[0]
         assert found.problem == f"{registry.address}/apis/v7 has no schema 1"
@@ -223,9 +223,9 @@ async def test_the_certificate_of_the_registry_is_verified(tmp_path: Path) -> No
     async with schema_registry(ssl=context) as registry:
         registry.add(ORDER)
         address = f"https://localhost:{registry.port}"
-        trusting = Decoder(MovedClock(), address, authority.file, None)
+        trusting = Decoder(SplitClock(), address, authority.file, None)
         assert (await decode(trusting, framed(1, FIVE))).value == {"id": 5}
-        strict = Decoder(MovedClock(), address, None, None)
+        strict = Decoder(SplitClock(), address, None, None)
         assert "certificate verify failed" in ((await decode(strict, framed(1, FIVE))).problem or "")
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 from google.protobuf import descriptor_pb2
-from tests.unit.protocols.kafka.kafka_session import MovedClock
+from tests.support.clocks import SplitClock
 
 from logmq.config.payload_encoding import PayloadEncoding
 from logmq.limits import DECODING_THREADS_MAX
@@ -35,7 +35,7 @@ async def decode(
     directory: Path, encoding: str, *values: bytes, decoder: Decoder | None = None
 ) -> list[DecodedPayload]:
     records = [BatchRecord(0, 0, None, value) for value in values]
-    decoder = decoder or Decoder(MovedClock(), None, None, directory)
+    decoder = decoder or Decoder(SplitClock(), None, None, directory)
     return [value for _, value in await decoder.decode(records, AUTO, PayloadEncoding.parse(encoding))]
 
 
@@ -107,7 +107,7 @@ async def test_cancelling_readers_stops_their_decoding(tmp_path: Path, monkeypat
             ended.release()
 
     monkeypatch.setattr(AvroSchema, "decode", held)
-    decoder, encoding = Decoder(MovedClock(), None, None, tmp_path), array_file(tmp_path, "null")
+    decoder, encoding = Decoder(SplitClock(), None, None, tmp_path), array_file(tmp_path, "null")
     readers = [asyncio.create_task(decode(tmp_path, encoding, b"\2\0", decoder=decoder)) for _ in range(6)]
     for _ in range(DECODING_THREADS_MAX):
         assert await asyncio.to_thread(begun.acquire, timeout=20)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
@@ -12,6 +12,7 @@ import pytest
 from tests.contract.stores import Bench, append, make_backend
 from tests.contract.transactions import data, marker, part
 from tests.simulation.seeds import more_at_length
+from tests.support.waiting import eventually
 from tests.unit.peers.network import Broker, Network
 
 from logmq.errors import (
@@ -59,15 +60,6 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "ROUTE_TIME_MAX_S", 0.05)
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait until a condition holds."""
-    for _ in range(2000):
-        if condition():
-            return
-        await asyncio.sleep(0.002)
-    pytest.fail("it never came to that")
-
-
 async def values(network: Network, partition: TopicPartition) -> list[bytes]:
     """All values that are stored there."""
     chunk = await network.store.read(partition, 0, 1 << 20)
@@ -111,7 +103,7 @@ async def test_a_broker_that_does_not_lead_refuses(tmp_path: Path) -> None:
         network.move(C, second.node, tell=False)
         third.membership.hear(network.leaders)
         appending = first.routed.append([append(C, b"x")])
-        await until(lambda: bool(network.calls["append"]))
+        await eventually(lambda: bool(network.calls["append"]))
         await network.settle()
         assert third.network.calls and set(network.calls) == {"append"} and not appending.done()
         network.tell()
@@ -202,7 +194,7 @@ async def test_many_wait_by_one_call(tmp_path: Path) -> None:
     """A hundred waits here cause one or two calls to the leader, and one append there wakes them all."""
     async with three(tmp_path) as (network, first, _, third):
         waits = [asyncio.ensure_future(first.routed.wait_any({A: 0, C: 0}, None)) for _ in range(100)]
-        await until(lambda: bool(network.calls["wait"]))
+        await eventually(lambda: bool(network.calls["wait"]))
         await asyncio.sleep(0.01)
         assert set(network.calls) == {"wait"} and network.calls["wait"] <= 3
         await third.routed.append([append(C, b"x")])
@@ -255,7 +247,7 @@ async def test_transactions_are_decided_where_they_are_led(tmp_path: Path) -> No
         assert await other.routed.wait_any({A: 0}, 0.01, uncommitted=True)
         follower = asyncio.ensure_future(other.routed.wait_any({A: 0}, None))
         await leader.routed.append([part(7, 1, "b")])
-        await until(lambda: other.routed.bounds(A).high_watermark == 2)
+        await eventually(lambda: other.routed.bounds(A).high_watermark == 2)
         assert not follower.done()
         await leader.routed.append([marker(7, Role.COMMIT)])
         assert await follower

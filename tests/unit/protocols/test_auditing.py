@@ -15,10 +15,11 @@ from typing import Any, cast
 import pytest
 from scramp import ScramClient
 from starlette.websockets import WebSocket
-from tests.security import required_security
+from tests.support.security import required_security
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import http_stage
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.kafka_session import batch, produce_fields, until
+from tests.unit.protocols.kafka.kafka_session import batch, produce_fields
 from tests.unit.protocols.text_broker import add_topic
 from tests.unit.protocols.text_session import connect
 
@@ -190,7 +191,7 @@ async def test_deleting_your_own_user_is_audited(tmp_path: Path, caplog: pytest.
         await security.users.add("alice", PASSWORD)
         text = await connect(security=security)
         text.connection.data_received(f"AUTH alice {PASSWORD}\nDROPUSER alice\n".encode())
-        await until(lambda: text.transport.written.count(b"OK\n") == 2)
+        await eventually(lambda: text.transport.written.count(b"OK\n") == 2)
     config = Config(data_dir=tmp_path / "kafka", authentication="required", superusers=("alice",))
     async with admin_session(tmp_path / "kafka", config) as client:
         await client.context.security.users.add("alice", PASSWORD)

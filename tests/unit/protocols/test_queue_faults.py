@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 import pytest
 from tests.contract.transactions import marker, part
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
-from tests.unit.protocols.http.test_queues import QUEUE, counts, listed, move, send, take, tell, values
-from tests.unit.protocols.kafka.kafka_session import until
+from tests.unit.protocols.http.queue_calls import QUEUE, counts, listed, move, send, take, tell, values
 from tests.unit.protocols.text_session import Session
 
 from logmq.model import TopicPartition
@@ -44,7 +44,7 @@ class TextWorker(HttpWorker):
     async def _ask(self, line: str) -> list[str]:
         session = Session(self.http.context.broker)
         session.connection.data_received(line.encode())
-        await until(lambda: session.transport.written)
+        await eventually(lambda: session.transport.written)
         session.transport.lose()
         return session.transport.written.decode().splitlines()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.security import required_security
+from tests.support.security import required_security
 from tests.unit.protocols.text_session import Session, connect
 
 from logmq.config import Config

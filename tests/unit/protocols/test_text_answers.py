@@ -10,6 +10,7 @@ import re
 from pathlib import Path
 
 import pytest
+from tests.unit.protocols.error_classes import subclasses_of
 from tests.unit.protocols.text_broker import add_topic, start_broker
 from tests.unit.protocols.text_session import REQUESTS, Session
 
@@ -46,10 +47,6 @@ _ELSEWHERE = (
 )
 
 
-def _subclasses(of: type[LogMQError]) -> set[type[LogMQError]]:
-    return {of}.union(*(_subclasses(each) for each in of.__subclasses__()))
-
-
 def _errors() -> set[type[LogMQError]]:
     """All errors of the broker. The command line, the client, engines, other protocols and streams have their own."""
     for module in pkgutil.walk_packages(logmq.__path__, "logmq."):
@@ -57,7 +54,7 @@ def _errors() -> set[type[LogMQError]]:
             importlib.import_module(module.name)
     return {
         each
-        for each in _subclasses(LogMQError)
+        for each in subclasses_of(LogMQError)
         if each.__module__.startswith("logmq.") and not each.__module__.startswith(_ELSEWHERE)
     }
 

@@ -9,11 +9,12 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
-from tests.unit.protocols.test_text_rights import Client
+from tests.unit.protocols.kafka.kafka_session import NOW_MS
 from tests.unit.protocols.text_broker import settle, start_broker
 from tests.unit.protocols.text_session import Session
+from tests.unit.protocols.text_user import Client
 
 from logmq.broker.broker import BrokerCore
 from logmq.clock import SYSTEM_CLOCK
@@ -288,4 +289,4 @@ async def test_taking_counts_against_the_fetch_quota(site: AdminSession) -> None
     await settle()
     assert (await site.broker.queues.reports_here())[0].running == 0
     move(site, 1)
-    await until(lambda: client.transport.written.endswith(b" 1 1 b\n"))
+    await eventually(lambda: client.transport.written.endswith(b" 1 1 b\n"))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+from tests.support.clocks import MovedClock
 from tests.unit.protocols.text_broker import settle
 from tests.unit.protocols.text_session import Session, connect
-from tests.unit.security.surroundings import HandClock
 
 from logmq.metrics import ThrottleMetrics
 from logmq.security.buckets import Bucket
@@ -15,9 +15,9 @@ RATE = 10_000
 """High enough for delays of some milliseconds, as a wait is checked that often."""
 
 
-def limited(session: Session, **rates: int) -> HandClock:
+def limited(session: Session, **rates: int) -> MovedClock:
     """Give the session's user these rates. The clock that is returned has to be moved by hand."""
-    clock = HandClock()
+    clock = MovedClock()
     for name, rate in rates.items():
         setattr(session.connection._session.rates, name, Bucket(rate, clock, ThrottleMetrics()))
     return clock
@@ -42,7 +42,7 @@ async def test_a_producer_over_its_quota_is_throttled() -> None:
     assert await session.hear() == b""
     session.connection.data_received(b"PING\n")
     assert not session.transport.reading
-    clock.s += 1
+    clock.advance(1)
     assert (await heard(session, 10)).startswith(b"OK ")
     assert session.transport.reading
 
@@ -66,12 +66,12 @@ async def test_reading_is_limited_to_the_fetch_quota() -> None:
     clock = limited(session, fetch=300_000)
     session.connection.data_received(b"CONSUME t 0 4\n")
     await settle()
-    clock.s += 0.001
+    clock.advance(0.001)
     first = len(session.transport.written)
     session.connection.data_received(b"CONSUME t 0 4\n")
     await asyncio.sleep(0.05)
     assert len(session.transport.written) < 2 * 360_000
-    clock.s += 10
+    clock.advance(10)
     await heard(session, 2 * 360_000)
     assert first > 0
 

@@ -7,17 +7,19 @@ from typing import Any, cast
 
 import pytest
 from tests.contract.transactions import T0, data, marker, part
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.conftest import http
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.live_session import subscribed
-from tests.unit.protocols.http.test_search import search_in
-from tests.unit.protocols.kafka.kafka_session import Stage, until
-from tests.unit.protocols.kafka.test_text_on_batches import Nc
+from tests.unit.protocols.http.search_events import search_in
+from tests.unit.protocols.kafka.kafka_session import Stage
+from tests.unit.protocols.kafka.text_client import Nc
+from tests.unit.protocols.transaction_records import put
 
 from logmq.limits import LIVE_PAUSE_S
 from logmq.model import Format
 from logmq.protocols.http.live.hub import Hub
-from logmq.storage.engine import Append, Appended, Role
+from logmq.storage.engine import Role
 
 __all__ = ["http"]
 
@@ -26,11 +28,6 @@ __all__ = ["http"]
 async def nc(http: HttpStage) -> Nc:
     await http.broker.topics.create("t", format=Format.BATCH)
     return Nc(cast(Stage, http))
-
-
-async def put(http: HttpStage, *appends: Append) -> None:
-    results = await http.broker.append(appends)
-    assert all(isinstance(one, Appended) for one in results), results
 
 
 def values(page: Any) -> list[str]:
@@ -127,4 +124,4 @@ async def test_durable_streams(http: HttpStage) -> None:
     answer = await http.client.get("/streams/t", params={"offset": answer.headers["Stream-Next-Offset"]})
     assert (answer.content, answer.headers["Stream-Up-To-Date"]) == (b"b", "true")
     assert http.broker.bounds(T0).last_stable_offset == 3
-    await until(lambda: not http.broker.waits)
+    await eventually(lambda: not http.broker.waits)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, cast
 
-from tests.security import no_security
+from tests.support.security import no_security
 from tests.unit.protocols.text_broker import settle, start_broker
 
 from logmq.broker.broker import BrokerCore

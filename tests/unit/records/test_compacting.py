@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.batches import with_producer
+from tests.support.batches import with_producer
 
 from logmq.limits import MIB
 from logmq.records import batches

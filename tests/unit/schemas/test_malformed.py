@@ -8,7 +8,7 @@ import random
 import re
 
 import pytest
-from tests.unit.schemas.test_protobuf import PROTO2, WRITTEN
+from tests.unit.schemas.proto_files import PROTO2, WRITTEN
 from tests.unit.schemas.verdicts import broken_rules, forms
 
 from logmq.schemas import InvalidSchema, SchemaType, Source, operations

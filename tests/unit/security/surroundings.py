@@ -4,22 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass
 
-from tests.security import EntriesInMemory
-
-
-@dataclass
-class HandClock:
-    """Stands still until it is moved."""
-
-    s: float = 1000.0
-
-    def now_ms(self) -> int:
-        return int(self.s * 1000)
-
-    def monotonic(self) -> float:
-        return self.s
+from tests.support.security import EntriesInMemory
 
 
 class SlowEntries(EntriesInMemory):

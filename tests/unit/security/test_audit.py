@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import pytest
-from tests.unit.security.surroundings import HandClock
+from tests.support.clocks import MovedClock
 
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE
 from logmq.metrics import AuditMetrics
@@ -26,7 +26,7 @@ class Client:
 class Desk:
     """An audit log with its surroundings in the test's hands."""
 
-    clock: HandClock = field(default_factory=HandClock)
+    clock: MovedClock = field(default_factory=MovedClock)
     metrics: AuditMetrics = field(default_factory=AuditMetrics)
     later: list[Callable[[], None]] = field(default_factory=list)
 
@@ -91,7 +91,7 @@ def test_logging_resumes_after_a_flood(desk: Desk, caplog: pytest.LogCaptureFixt
         desk.audit.refused(Client(), "login", "no")
     desk.later.pop()()
     caplog.clear()
-    desk.clock.s += 2.0
+    desk.clock.advance(2.0)
     for _ in range(1000):
         desk.audit.refused(Client(), "authorize", "no")
     assert len(caplog.records) == 2 * AUDIT_REFUSALS_A_SECOND

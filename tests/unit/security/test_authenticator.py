@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 from scramp import ScramClient
-from tests.security import required_security
-from tests.unit.security.test_tokens import Clock
+from tests.support.clocks import MovedClock
+from tests.support.security import required_security
 
 from logmq.errors import TooManyLogins
 from logmq.limits import LOGIN_FAILURE_TIME_S, LOGIN_FAILURES_OF_ADDRESS, LOGINS_WAITING_MAX, PASSWORD_SIZE_MAX
@@ -25,7 +25,7 @@ class Stage:
     """An authenticator that counts how often it hashes, and pauses in no time."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.clock = Clock()
+        self.clock = MovedClock(1_000)
         self.security: Security = required_security(clock=self.clock)
         self.pauses: list[float] = []
         self.hashed: list[Credential] = []

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.security.test_tokens import Clock
+from tests.support.clocks import MovedClock
 
 from logmq.limits import LOGIN_FAILURES_OF_ADDRESS, LOGIN_FAILURES_OF_USER, LOGIN_PLACES_MAX, USER_NAME_SIZE_MAX
 from logmq.security.failures import Failures, network_of
 
 
-def failing(clock: Clock) -> Failures:
+def failing(clock: MovedClock) -> Failures:
     """Failures after as many from one address as it may have."""
     failures = Failures(clock)
     for number in range(LOGIN_FAILURES_OF_ADDRESS):
@@ -20,7 +20,7 @@ def failing(clock: Clock) -> Failures:
 
 def test_an_address_is_throttled_after_repeated_failures() -> None:
     """Whatever user it names; another address is not concerned, and time fills the bucket again."""
-    clock = Clock()
+    clock = MovedClock(1_000)
     failures = failing(clock)
     assert not failures.allow("alice", "10.0.0.1")
     assert failures.allow("alice", "10.0.0.2")
@@ -32,7 +32,7 @@ def test_an_address_is_throttled_after_repeated_failures() -> None:
 
 def test_failures_for_one_user_are_limited_across_addresses() -> None:
     """Many addresses together have as many attempts as that; other users are not concerned."""
-    failures = Failures(Clock())
+    failures = Failures(MovedClock(1_000))
     for number in range(LOGIN_FAILURES_OF_USER):
         failures.failed("alice", f"10.0.{number}.1")
     assert not failures.allow("alice", "10.1.0.1")
@@ -41,7 +41,7 @@ def test_failures_for_one_user_are_limited_across_addresses() -> None:
 
 def test_password_guessing_does_not_lock_others_out() -> None:
     """Where a user has logged in before only its own failures there count; they count, too."""
-    failures = Failures(Clock())
+    failures = Failures(MovedClock(1_000))
     failures.succeeded("alice", "10.9.9.9")
     for number in range(LOGIN_FAILURES_OF_USER):
         failures.failed("alice", f"10.0.{number}.1")
@@ -55,7 +55,7 @@ def test_password_guessing_does_not_lock_others_out() -> None:
 
 def test_memory_is_bounded() -> None:
     """A million names and addresses take no more than so many places."""
-    failures = Failures(Clock())
+    failures = Failures(MovedClock(1_000))
     for number in range(LOGIN_PLACES_MAX + 100):
         failures.failed(f"user-{number}", f"address-{number}")
         failures.succeeded(f"user-{number}", f"address-{number}")

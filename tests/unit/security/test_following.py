@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import cast
 
 import pytest
-from tests.security import EntriesInMemory
+from tests.support.security import EntriesInMemory
+from tests.support.waiting import turns
 
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
@@ -33,29 +34,24 @@ class SharedEntries(EntriesInMemory):
         return await super().entries(kind)
 
 
-async def settled() -> None:
-    for _ in range(50):
-        await asyncio.sleep(0)
-
-
 async def test_users_are_read_when_the_cluster_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """And only then; what could not be read is read later."""
     monkeypatch.setattr(module, "SECURITY_RELOAD_INTERVAL_S", 0)
     shared, callbacks = SharedEntries(), list[Callable[[], None]]()
     here, there = (Security(cast(Meta, shared), Config(), SYSTEM_CLOCK, bytes(32)) for _ in range(2))
     following = asyncio.ensure_future(here.follow(callbacks.append))
-    await settled()
+    await turns()
     reads = shared.reads
     await there.users.add("alice", "a password of hers", superuser=True)
-    await settled()
+    await turns()
     assert shared.reads == reads
     assert not here.is_superuser(Principal("alice"))
     shared.away = True
     callbacks[0]()
-    await settled()
+    await turns()
     assert not here.is_superuser(Principal("alice"))
     shared.away = False
-    await settled()
+    await turns()
     assert here.is_superuser(Principal("alice"))
     following.cancel()
     here.close()

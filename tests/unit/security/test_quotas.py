@@ -6,8 +6,9 @@ import asyncio
 from typing import cast
 
 import pytest
-from tests.security import EntriesInMemory
-from tests.unit.security.surroundings import HandClock, SlowEntries
+from tests.support.clocks import MovedClock
+from tests.support.security import EntriesInMemory
+from tests.unit.security.surroundings import SlowEntries
 
 from logmq.config import Config
 from logmq.errors import InvalidQuota
@@ -21,8 +22,8 @@ from logmq.wire.principals import Principal
 ALICE, BOB = Principal("alice"), Principal("bob")
 
 
-async def open_quotas(rows: EntriesInMemory, config: Config | None = None, clock: HandClock | None = None) -> Quotas:
-    quotas = Quotas(cast(Meta, rows), config or Config(), clock or HandClock(), QuotaMetrics())
+async def open_quotas(rows: EntriesInMemory, config: Config | None = None, clock: MovedClock | None = None) -> Quotas:
+    quotas = Quotas(cast(Meta, rows), config or Config(), clock or MovedClock(), QuotaMetrics())
     await quotas.reload()
     return quotas
 

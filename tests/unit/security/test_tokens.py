@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from typing import cast
 
 import pytest
-from tests.security import EntriesInMemory, required_security
+from tests.support.clocks import MovedClock
+from tests.support.security import EntriesInMemory, required_security
 from tests.unit.security.surroundings import SlowEntries
 
 from logmq.errors import InvalidTokenName, TokenExists, TooManyTokens, UnknownToken, UnknownUser
@@ -19,18 +19,7 @@ from logmq.storage.engine import Meta
 PASSWORD = "correct horse"
 
 
-@dataclass
-class Clock:
-    ms: int = 1_000
-
-    def now_ms(self) -> int:
-        return self.ms
-
-    def monotonic(self) -> float:
-        return self.ms / 1000
-
-
-async def with_alice(clock: Clock) -> Security:
+async def with_alice(clock: MovedClock) -> Security:
     security = required_security(clock=clock)
     await security.users.add("alice", PASSWORD)
     return security
@@ -38,7 +27,7 @@ async def with_alice(clock: Clock) -> Security:
 
 async def test_a_token_is_recognized_but_not_stored() -> None:
     """It has 256 random bits, is found by its text alone, and what is kept of it is a hash."""
-    security = await with_alice(Clock())
+    security = await with_alice(MovedClock(1_000))
     text = await security.tokens.create("alice", "ci")
     found = security.tokens.find(text)
     assert text.startswith("lmq_")
@@ -53,7 +42,7 @@ async def test_a_token_is_recognized_but_not_stored() -> None:
 
 async def test_a_token_ends_on_expiry_revocation_or_user_deletion() -> None:
     """And a user who gets the name later does not get the tokens."""
-    clock = Clock()
+    clock = MovedClock(1_000)
     security = await with_alice(clock)
     short = await security.tokens.create("alice", "short", clock.ms + 10)
     long = await security.tokens.create("alice", "long")
@@ -73,7 +62,7 @@ async def test_a_token_ends_on_expiry_revocation_or_user_deletion() -> None:
 
 async def test_invalid_requests_are_refused_with_a_reason() -> None:
     """Unknown users and tokens, names that are taken or none, too many."""
-    security = await with_alice(Clock())
+    security = await with_alice(MovedClock(1_000))
     tokens = security.tokens
     await tokens.create("alice", "t0")
     with pytest.raises(UnknownUser):
@@ -94,7 +83,7 @@ async def test_invalid_requests_are_refused_with_a_reason() -> None:
 
 async def test_a_stale_reload_does_not_restore_a_revoked_token() -> None:
     """Whoever looks for changes of other brokers meanwhile does not take this one back."""
-    clock = Clock()
+    clock = MovedClock(1_000)
     tokens = Tokens(cast(Meta, SlowEntries()), clock, (await with_alice(clock)).users)
     text = await tokens.create("alice", "ci")
     await asyncio.gather(tokens.load(), tokens.revoke("alice", "ci"))

@@ -6,9 +6,9 @@ import asyncio
 from typing import cast
 
 import pytest
-from tests.security import EntriesInMemory
+from tests.support.clocks import MovedClock as SetClock
+from tests.support.security import EntriesInMemory
 from tests.unit.security.surroundings import SlowEntries
-from tests.unit.security.test_tokens import Clock as SetClock
 
 from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.errors import InvalidPassword, InvalidUserName, UnknownUser, UserExists

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
-from tests.certificates import DAY, Authority
+from tests.support.certificates import DAY, Authority
 
 from logmq.server.tls import first_expiry_s
 

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 import uvloop
-from tests.certificates import Authority
+from tests.support.certificates import Authority
+from tests.support.waiting import eventually
 
 from logmq.protocols.client_identity import principal_of
 from logmq.server.handshakes import Handshakes, peek
@@ -41,12 +42,6 @@ class Echo(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.ended.set()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Let the loop run until this is so."""
-    while not condition():  # noqa: ASYNC110 - what the broker counts has no event
-        await asyncio.sleep(0.001)
 
 
 class Port:
@@ -119,7 +114,7 @@ def test_both_kinds_of_client_are_served(run: Run, ground: Ground) -> None:
     async def test() -> None:
         port = Port(TlsContext(ground.files))
         assert await port.echoes() and await port.echoes(ground.client)
-        await until(lambda: port.metrics.handshakes == 1 and len(port.handshakes) == 0)
+        await eventually(lambda: port.metrics.handshakes == 1 and len(port.handshakes) == 0)
 
     run(test)
 
@@ -147,7 +142,7 @@ def test_garbage_ends_its_own_connection(
         await port.protocols[-1].ended.wait()
         writer.write(b"still")
         assert await reader.readexactly(5) == b"still" and await port.echoes(ground.client)
-        await until(lambda: port.metrics.failures == 1)
+        await eventually(lambda: port.metrics.failures == 1)
         writer.close()
         bad_writer.close()
 
@@ -173,7 +168,7 @@ def test_who_stops_in_the_middle_is_dropped(run: Run, ground: Ground) -> None:
         writer.write(hello()[:60])
         await at_end(reader)
         await port.protocols[0].ended.wait()
-        await until(lambda: len(port.handshakes) == 0 and port.metrics.failures == 1)
+        await eventually(lambda: len(port.handshakes) == 0 and port.metrics.failures == 1)
         writer.close()
 
     run(test)
@@ -198,18 +193,18 @@ def test_the_oldest_of_too_many_is_dropped(run: Run, ground: Ground, caplog: pyt
         for _ in range(3):
             idle.append(await port.connect())
             idle[-1][1].write(hello()[:60])
-            await until(lambda: len(port.handshakes) == len(idle))
+            await eventually(lambda: len(port.handshakes) == len(idle))
         assert await port.echoes(ground.client)
         await at_end(idle[0][0])
         await port.protocols[0].ended.wait()
         assert [protocol.ended.is_set() for protocol in port.protocols[1:3]] == [False, False]
-        await until(lambda: len(port.handshakes) == 2)
+        await eventually(lambda: len(port.handshakes) == 2)
         port.listener.close()
         for reader, writer in idle[1:]:
             await at_end(reader)
             writer.close()
         await asyncio.gather(*(protocol.ended.wait() for protocol in port.protocols))
-        await until(lambda: len(port.handshakes) == 0)
+        await eventually(lambda: len(port.handshakes) == 0)
         idle[0][1].close()
 
     run(test)
@@ -225,8 +220,8 @@ def test_a_client_that_changes_its_mind_is_forgotten(run: Run, ground: Ground) -
             _, writer = await port.connect()
             writer.write(first)
             writer.close()
-        await until(lambda: [protocol.ended.is_set() for protocol in port.protocols] == [True, True])
-        await until(lambda: len(port.handshakes) == 0)
+        await eventually(lambda: [protocol.ended.is_set() for protocol in port.protocols] == [True, True])
+        await eventually(lambda: len(port.handshakes) == 0)
 
     run(test)
 

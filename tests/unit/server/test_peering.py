@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import cast
 
 import pytest
-from tests.certificates import Authority, Pair
+from tests.support.certificates import Authority, Pair
 
 from logmq.errors import PeerUnreachable
 from logmq.peers.calls import LOOK, BoundsRequest, BoundsResponse

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.certificates import DAY, Authority, Pair
+from tests.support.certificates import DAY, Authority, Pair
 
 from logmq.config import Config
 from logmq.errors import InvalidConfig, StartupError

@@ -10,16 +10,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, ClassicProtocol
-from logmq.broker.groups.classic.member import NO_GENERATION, Caller
+from logmq.broker.groups.classic.member import NO_GENERATION
 from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.expected import ExpectedMembers
 from logmq.broker.groups.group_queues import GroupQueues
-from logmq.broker.groups.group_type import GroupType
+from logmq.broker.groups.group_type import GroupType, Type
 from logmq.broker.groups.offsets import CommittedOffsets, check_group_name
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, OffsetList
@@ -40,8 +41,6 @@ from logmq.storage.engine import Node
 from logmq.turns import in_turns
 
 GROUP_TYPES: tuple[type[GroupType[Any]], ...] = (ClassicGroups, ConsumerGroups, ShareGroups)
-
-Type = TypeVar("Type", bound=GroupType[Any])
 
 _EXPIRY_TURN_GROUP_COUNT = 500
 """Groups whose offsets are checked in one go, in some 2 ms, before clients get their turn."""

@@ -14,8 +14,8 @@ from tests.faults.history import Message, Partition, Reading, message_of, payloa
 from tests.faults.kafka_load import PRODUCER_KINDS, Member, Producer, Reader, poll
 from tests.faults.together.deployment import PATIENCE_S, RETRY_STATUSES
 from tests.faults.together.stage import Stage, Steps, Workload, ask
-from tests.group_members import leave
 from tests.integration.line_client import LineClient
+from tests.support.group_members import leave
 
 TOPIC = "orders"
 PARTITIONS = [Partition(TOPIC, number) for number in range(3)]

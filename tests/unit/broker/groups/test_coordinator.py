@@ -5,56 +5,28 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from tests.contract.stores import Bench, LocalBackend, append
+from tests.contract.stores import Bench, append
 from tests.unit.broker.groups.classic.scene import request, subscription
+from tests.unit.broker.groups.coordinators import LOG, NOBODY, ORDERS, classic, coordinating
 
 from logmq.broker.groups import coordinator, group_type, offsets
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
-from logmq.broker.groups.classic.groups import ClassicGroups
 from logmq.broker.groups.coordinator import GroupCoordinator
-from logmq.broker.groups.offsets import CommittedOffsets, OffsetEntry, StoredOffset
+from logmq.broker.groups.offsets import OffsetEntry, StoredOffset
 from logmq.broker.groups.refusal import GroupRefusal
-from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.groups.subscription import subscribed_topics
-from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables import table as tables
-from logmq.broker.topics import Topics
 from logmq.config import Config
 from logmq.errors import InvalidGroupName, Throttled
 from logmq.limits import KIB
 from logmq.model import OFFSETS_TOPIC, TopicPartition
-from logmq.storage.engine import Appending, AppendResult, Meta
-
-ORDERS = TopicPartition("orders", 0)
-LOG = TopicPartition(OFFSETS_TOPIC, 0)
-NOBODY = Caller("")
-
-
-@asynccontextmanager
-async def coordinating(path: Path, bench: Bench) -> AsyncIterator[GroupCoordinator]:
-    new = not bench.specs
-    if new:
-        bench.spec(OFFSETS_TOPIC)
-    async with LocalBackend(path).open(bench) as store:
-        if new:
-            await store.create(bench.specs)
-        table = CommittedOffsets(store, LOG)
-        await table.load()
-        topics = Topics(cast(Meta, None), store, bench.config, ())
-        registry = QueueRegistry(cast(Meta, None))
-        settings = GroupSettings(cast(Meta, None), bench.config, registry)
-        yield GroupCoordinator(table, topics, settings, registry, pytest.fail, bench.config, bench.clock)
-
-
-def classic(groups: GroupCoordinator) -> ClassicGroups:
-    return groups.groups_of(ClassicGroups)
+from logmq.storage.engine import Appending, AppendResult
 
 
 @pytest.fixture

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.protocols.kafka.kafka_session import MovedClock
+from tests.support.clocks import SplitClock
 
 from logmq.broker.groups.expected import ExpectedMembers
 
 
 @pytest.fixture
-def clock() -> MovedClock:
-    return MovedClock()
+def clock() -> SplitClock:
+    return SplitClock()
 
 
 @pytest.fixture
-def expected(clock: MovedClock) -> ExpectedMembers:
+def expected(clock: SplitClock) -> ExpectedMembers:
     return ExpectedMembers(clock)
 
 
-def test_connections_count_while_they_are_open(expected: ExpectedMembers, clock: MovedClock) -> None:
+def test_connections_count_while_they_are_open(expected: ExpectedMembers, clock: SplitClock) -> None:
     """Each connection counts once until it is closed, for the last group that it asked for."""
     for connection in "abc":
         expected.ask(connection, "billing")
@@ -40,7 +40,7 @@ def test_a_client_that_asks_over_two_connections_counts_once(expected: ExpectedM
     assert expected.count("billing") == 1
 
 
-def test_clients_between_two_connections_count(expected: ExpectedMembers, clock: MovedClock) -> None:
+def test_clients_between_two_connections_count(expected: ExpectedMembers, clock: SplitClock) -> None:
     """A client that closes its connection right after asking counts for another quarter of a second."""
     for connection in range(10):
         expected.ask(connection, "billing")
@@ -53,7 +53,7 @@ def test_clients_between_two_connections_count(expected: ExpectedMembers, clock:
     assert expected.count("billing") == 0
 
 
-def test_who_asked_long_before_it_closed_has_gone(expected: ExpectedMembers, clock: MovedClock) -> None:
+def test_who_asked_long_before_it_closed_has_gone(expected: ExpectedMembers, clock: SplitClock) -> None:
     """A member that leaves is not mistaken for one that is about to join."""
     expected.ask("old", "billing")
     clock.seconds += 1
@@ -62,7 +62,7 @@ def test_who_asked_long_before_it_closed_has_gone(expected: ExpectedMembers, clo
     assert expected.count("billing") == 1
 
 
-def test_nothing_is_kept(expected: ExpectedMembers, clock: MovedClock) -> None:
+def test_nothing_is_kept(expected: ExpectedMembers, clock: SplitClock) -> None:
     """Closed connections take no memory, nor do groups that no client asks for."""
     for connection in range(1000):
         expected.ask(connection, f"group {connection}")

@@ -10,12 +10,14 @@ from typing import cast
 
 import pytest
 from tests.contract.stores import Bench, make_backend
+from tests.support.waiting import eventually
+from tests.unit.broker.groups.surroundings import StillMeta, joining
 from tests.unit.peers.network import Network
 
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.groups import ClassicGroups
-from logmq.broker.groups.classic.member import NO_GENERATION, JoinProtocol, JoinRequest
+from logmq.broker.groups.classic.member import NO_GENERATION
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.broker.groups.settings import GroupSettings
@@ -29,22 +31,6 @@ from logmq.storage.engine import LogStore, Meta
 
 COUNT = 4
 ORDERS = TopicPartition("orders", 0)
-
-
-class StillMeta:
-    """Topics that never change."""
-
-    def __init__(self, topics: list[TopicMetadata]) -> None:
-        self._topics = topics
-
-    async def refresh(self) -> bool:
-        return False
-
-    async def topics(self) -> list[TopicMetadata]:
-        return self._topics
-
-    async def entries(self, _kind: str) -> dict[str, str]:
-        return {}
 
 
 @asynccontextmanager
@@ -84,20 +70,7 @@ async def two(path: Path) -> AsyncIterator[tuple[Network, list[Groups], list[Gro
 
 async def until_loaded(groups: Groups) -> None:
     """Wait until no partition is being loaded."""
-    for _ in range(2000):
-        if not groups.coordinators.is_loading:
-            return
-        await asyncio.sleep(0.001)
-    pytest.fail("it never ends")
-
-
-def joining(fresh: str = "fresh") -> JoinRequest:
-    """The request of a member that joins."""
-    protocols = (JoinProtocol("range", b"m"),)
-    return JoinRequest(
-        "", None, fresh, "client", "/host", 10_000, 10_000, "consumer", protocols,
-        requires_member_id=False, can_skip_assignment=False,
-    )  # fmt: skip
+    await eventually(lambda: not groups.coordinators.is_loading)
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 from tests.contract.stores import Bench
 from tests.unit.broker.groups.classic.scene import request
-from tests.unit.broker.groups.test_coordinator import NOBODY, ORDERS, classic, coordinating
+from tests.unit.broker.groups.coordinators import NOBODY, ORDERS, classic, coordinating
 
 from logmq.broker.groups.classic.member import Caller
 from logmq.broker.groups.entries import StoredOffset

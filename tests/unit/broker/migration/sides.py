@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 
-from tests.batches import with_producer
-from tests.contract.stores import MovedClock
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.batches import with_producer
+from tests.support.clocks import MovedClock
 
 from logmq.broker.migration.migration import Side
 from logmq.config import Config

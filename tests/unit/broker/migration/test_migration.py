@@ -7,9 +7,10 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.contract.transactions import data, marker, part
 from tests.simulation.seeds import more_at_length
+from tests.support.clocks import MovedClock
+from tests.unit.broker.migration.interrupting import Interrupted, after, nothing
 from tests.unit.broker.migration.sides import ClusterSide, LocalSide, batch, plain, put, topic
 
 from logmq.broker.broker import BrokerCore
@@ -38,23 +39,6 @@ def ends(request: pytest.FixtureRequest, tmp_path: Path) -> Ends:
     return pair if request.param == "to a cluster" else (pair[1], pair[0])
 
 
-class Interrupted(Exception):
-    """Somebody pressed Ctrl-C."""
-
-
-def after(size: int) -> Callable[[int], None]:
-    """An `advance` that interrupts once so many bytes are copied."""
-    left = size
-
-    def advance(count: int) -> None:
-        nonlocal left
-        left -= count
-        if left < 0:
-            raise Interrupted
-
-    return advance
-
-
 def both(first: Callable[[int], None], second: Callable[[int], None]) -> Callable[[int], None]:
     """An `advance` that is two."""
 
@@ -63,10 +47,6 @@ def both(first: Callable[[int], None], second: Callable[[int], None]) -> Callabl
         second(size)
 
     return advance
-
-
-def nothing(count: int) -> None:
-    """Nobody looks."""
 
 
 async def migrate(source: Side, target: Side, advance: Callable[[int], None] = nothing) -> list[LostRange]:

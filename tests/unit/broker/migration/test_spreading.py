@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from tests.contract.stores import MovedClock
+from tests.support.clocks import MovedClock
+from tests.unit.broker.migration.interrupting import Interrupted, after, nothing
 from tests.unit.broker.migration.sides import ClusterSide, LocalSide, plain, put, topic
-from tests.unit.broker.migration.test_migration import Interrupted, after, nothing
 from tests.unit.broker.queues.rig import TOPIC, Rig
 
 from logmq.broker.broker import BrokerCore

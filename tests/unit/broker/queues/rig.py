@@ -10,10 +10,10 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.interleaving import scheduler
 from tests.simulation.interleaving.brokers import Cluster
+from tests.support.clocks import LoopClock
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import find_records

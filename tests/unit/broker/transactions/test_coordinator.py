@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.test_transactions import ORDERS, SECOND, add, begin, end, fetched, produce
+from tests.unit.protocols.kafka.transaction_requests import ORDERS, SECOND, add, begin, end, fetched, produce
 
 from logmq.broker.transactions import coordinator, transaction
 from logmq.broker.transactions.transaction import Phase, ProducerIdentity

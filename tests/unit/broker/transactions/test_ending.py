@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.unit.broker.transactions.test_several_leaders import AUDIT, ORDERS, cluster, records, seen
+from tests.unit.broker.transactions.several_leaders import AUDIT, ORDERS, cluster, records, seen
 
 from logmq.broker.groups.entries import StoredOffset, undecided
 from logmq.broker.transactions.atomic_writes import parts_of

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from kio.schema.errors import ErrorCode
 from tests.simulation.interleaving.brokers import Cluster
-from tests.simulation.interleaving.test_interleaving import ORDERS, in_cluster, undecided_count
-from tests.simulation.test_life_after_restore import files_of, old_transaction, put_back, started, visible
-from tests.unit.broker.transactions.test_several_leaders import records
+from tests.simulation.interleaving.scenarios import ORDERS, in_cluster, undecided_count
+from tests.simulation.restores import files_of, old_transaction, put_back, started, visible
+from tests.support.waiting import eventually
+from tests.unit.broker.transactions.several_leaders import records
 from tests.unit.protocols.kafka.admin_session import admin_session
-from tests.unit.protocols.kafka.kafka_session import until
-from tests.unit.protocols.kafka.test_lost_markers import lose_marker
-from tests.unit.protocols.kafka.test_transactions import ORDERS as FIRST_PARTITION
-from tests.unit.protocols.kafka.test_transactions import begin, commit_offset, end, fetch_offset, fetched
+from tests.unit.protocols.kafka.lost_markers import lose_marker
+from tests.unit.protocols.kafka.transaction_requests import ORDERS as FIRST_PARTITION
+from tests.unit.protocols.kafka.transaction_requests import begin, commit_offset, end, fetch_offset, fetched
 
 from logmq.broker.groups.entries import StoredOffset, undecided
 from logmq.broker.transactions import ending, hanging, transaction
@@ -82,7 +82,7 @@ async def test_a_transaction_with_an_unknown_outcome_is_aborted_after_a_grace_pe
     (tmp_path / f"{TRANSACTIONS_TOPIC}.log").unlink()
     monkeypatch.setattr(hanging, "DOUBTFUL_TRANSACTION_WAIT_S", 0)
     async with admin_session(tmp_path) as client:
-        await until(lambda: not client.store.undecided(FIRST_PARTITION))
+        await eventually(lambda: not client.store.undecided(FIRST_PARTITION))
         assert len((await fetched(client, committed=True))[1]) == 1
 
 

@@ -3,105 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from itertools import count
 from pathlib import Path
-from typing import cast
 
 import pytest
-from tests.contract.stores import Bench, make_backend
 from tests.contract.transactions import part
-from tests.unit.broker.groups.test_groups import StillMeta
-from tests.unit.peers.network import Broker, Network
+from tests.support.waiting import eventually
+from tests.unit.broker.transactions.several_leaders import (
+    AUDIT,
+    IDS,
+    ORDERS,
+    PLAIN,
+    Member,
+    cluster,
+    records,
+    seen,
+)
+from tests.unit.peers.network import Network
 
-from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import StoredOffset, undecided
-from logmq.broker.groups.groups import Groups
-from logmq.broker.groups.settings import GroupSettings
-from logmq.broker.queue_registry import QueueRegistry
-from logmq.broker.topics import Topics
-from logmq.broker.transactions.atomic_writes import AtomicWriter, RunningWrites, parts_of
-from logmq.broker.transactions.transactions import Transactions
-from logmq.config import Config
+from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.errors import GroupHasMembers, LogMQError, NotCoordinator, SeveralLeaders
-from logmq.model import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Format, TopicMetadata, TopicPartition
-from logmq.records.records import BatchRecord, encode
-from logmq.storage.engine import Aborted, Append, LogStore, Meta
-
-ORDERS, AUDIT, PLAIN = TopicPartition("orders", 0), TopicPartition("audit", 0), TopicPartition("plain", 0)
-GROUPS, IDS = TopicPartition(OFFSETS_TOPIC, 0), TopicPartition(TRANSACTIONS_TOPIC, 0)
-LEADERS = {ORDERS: 0, AUDIT: 1, PLAIN: 0, GROUPS: 1, IDS: 0}
-
-
-class Member:
-    """A broker with all that transactions need."""
-
-    def __init__(self, broker: Broker, bench: Bench, topics: list[TopicMetadata], ids: Callable[[], int]) -> None:
-        own = cast(LogStore, broker.store)
-        # The topics have just been created by somebody else.
-        known = Topics(cast(Meta, StillMeta(topics)), own, bench.config, [one for one in topics if one.internal])
-        registry = QueueRegistry(cast(Meta, None))
-        settings = GroupSettings(cast(Meta, None), bench.config, registry)
-        self.node = broker.node
-        self.groups = Groups(own, known, settings, registry, pytest.fail, bench.config, bench.clock, broker.router)
-        self.admin = GroupAdmin(self.groups, broker.node)
-
-        async def new_id() -> int:
-            return ids()
-
-        running = RunningWrites(broker.node.node_id, broker.router)
-        self.transactions = Transactions(
-            own, broker.routed, known, self.groups, self.admin, new_id, running.is_abandoned, bench.clock, broker.router
-        )
-        self.atomic_writer = AtomicWriter(own, broker.routed, self.groups, self.admin, self.transactions, running)
-        for feature in (self.admin, self.transactions, running):
-            broker.router.serve(feature)
-
-
-@asynccontextmanager
-async def cluster(path: Path) -> AsyncIterator[tuple[Network, LogStore, list[Member]]]:
-    """Two brokers; `LEADERS` says who leads what."""
-    bench = Bench(Config(group_initial_rebalance_delay_ms=0))
-    specs = {
-        one: bench.spec(one.topic, format=Format.BATCH if one in {ORDERS, AUDIT} else Format.PLAIN) for one in LEADERS
-    }
-    topics = [
-        TopicMetadata(one.topic, spec.format, (spec.log_id,), {}, spec.settings, 0) for one, spec in specs.items()
-    ]
-    async with make_backend("simulated", path).open(bench) as store:
-        network = Network(store)
-        brokers = [network.broker(number) for number in range(2)]
-        for partition, number in LEADERS.items():
-            network.move(partition, brokers[number].node)
-        ids = count(1)
-        members = [Member(broker, bench, topics, lambda: next(ids)) for broker in brokers]
-        for member in members:
-            await member.groups.coordinators.open()
-            await member.transactions.coordinators.open()
-        yield network, store, members
-        for member in members:
-            await member.transactions.coordinators.close()
-            await member.groups.coordinators.close()
-        await network.close()
-
-
-def records(partition: TopicPartition, *values: bytes) -> Append:
-    """An append of one batch."""
-    data = encode([BatchRecord(number, 0, b"k", value) for number, value in enumerate(values)])
-    return Append(partition, data, (0,), (0,), len(values), 0)
-
-
-async def seen(store: LogStore) -> list[int]:
-    """How many bytes readers see in both partitions."""
-    return [len((await store.read(one, 0, 10_000)).data) for one in (ORDERS, AUDIT)]
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for something that happens by itself."""
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
+from logmq.storage.engine import Aborted, Append
 
 
 def hold_one(network: Network, name: str) -> asyncio.Event:
@@ -127,7 +49,7 @@ async def test_a_write_across_leaders_is_atomic(tmp_path: Path, asked: int) -> N
 async def test_an_atomic_write_stores_nothing_if_a_part_fails(tmp_path: Path) -> None:
     """Here the group has a member, which only shows after the records were stored."""
     async with cluster(tmp_path) as (_, store, members):
-        from tests.unit.broker.groups.test_groups import joining  # noqa: PLC0415
+        from tests.unit.broker.groups.surroundings import joining  # noqa: PLC0415
 
         await members[1].groups.classic("billing").join("billing", joining())
         with pytest.raises(GroupHasMembers):
@@ -157,13 +79,13 @@ async def test_the_next_coordinator_finishes_what_was_decided(tmp_path: Path) ->
         await network.brokers[first.node].routed.append(parts)
         network.unreachable.add(second.node)
         ending = asyncio.ensure_future(first.transactions.end("pay", producer, commit=True))
-        await until(lambda: store.bounds(ORDERS).last_stable_offset == 2)
+        await eventually(lambda: store.bounds(ORDERS).last_stable_offset == 2)
         assert store.bounds(AUDIT).last_stable_offset == 0
         network.move(IDS, second.node)
         network.unreachable.clear()
-        await until(lambda: not store.undecided(AUDIT))  # the first one may write the marker, too
+        await eventually(lambda: not store.undecided(AUDIT))  # the first one may write the marker, too
         assert all(await seen(store))
-        await until(ending.done)  # it asks the new coordinator, which recognises the request
+        await eventually(ending.done)  # it asks the new coordinator, which recognises the request
         assert ending.result().epoch == producer.epoch + 1
 
 
@@ -188,9 +110,9 @@ async def test_a_late_marker_does_not_end_the_next_transaction(tmp_path: Path) -
         ending = asyncio.ensure_future(
             first.transactions.of("pay").end("pay", producer, commit=True, raises_epoch=False)
         )
-        await until(lambda: network.calls["append"] == 1)
+        await eventually(lambda: network.calls["append"] == 1)
         network.move(IDS, second.node)
-        await until(lambda: not store.undecided(AUDIT))
+        await eventually(lambda: not store.undecided(AUDIT))
         await second.transactions.take_part("pay", producer, [AUDIT], adds=True)
         await store.append([part(producer.producer_id, 1, "b", partition=AUDIT)])
         arrives.set()
@@ -216,9 +138,9 @@ async def test_a_late_end_leaves_the_offsets_of_the_next_transaction(tmp_path: P
         ending = asyncio.ensure_future(
             first.transactions.of("pay").end("pay", producer, commit=True, raises_epoch=False)
         )
-        await until(lambda: network.calls["groups.end_transaction"] == 1)
+        await eventually(lambda: network.calls["groups.end_transaction"] == 1)
         network.move(IDS, second.node)
-        await until(lambda: not second.groups.pending_offsets("billing"))
+        await eventually(lambda: not second.groups.pending_offsets("billing"))
         await commit(second, 9)
         arrives.set()
         with pytest.raises(NotCoordinator):

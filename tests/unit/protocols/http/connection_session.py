@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
+from tests.support.waiting import turns
 from tests.unit.protocols.text_session import FakeTransport, ManualTime
 from uvicorn.config import Config as UvicornConfig
 from uvicorn.server import ServerState
@@ -66,12 +66,6 @@ class HttpConnectionSession:
     def statuses(self) -> list[int]:
         """The statuses of all answers so far."""
         return [int(status) for status in re.findall(rb"HTTP/1\.1 ([0-9]{3}) ", self.transport.written)]
-
-
-async def turns(count: int = 30) -> None:
-    """Give others their turn, so that what could happen has happened."""
-    for _ in range(count):
-        await asyncio.sleep(0)
 
 
 def request(path: str = "/", *headers: str, method: str = "GET", body: bytes = b"") -> bytes:

@@ -12,7 +12,9 @@ from typing import Any, cast
 
 import httpx
 from msgspec.structs import replace
-from tests.unit.protocols.kafka.kafka_session import HeldBroker, MovedClock, stage
+from tests.support.clocks import SplitClock
+from tests.support.exposition import Exposition
+from tests.unit.protocols.kafka.kafka_session import HeldBroker, stage
 
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config, SyncMode
@@ -26,7 +28,7 @@ class HttpStage:
     """A broker, the application around it, and a client of that."""
 
     broker: HeldBroker
-    clock: MovedClock
+    clock: SplitClock
     context: HttpContext
     client: httpx.AsyncClient
 
@@ -112,3 +114,11 @@ async def running(client: Client, app: Any) -> AsyncIterator[asyncio.Task[None]]
         task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await task
+
+
+async def scraped(http: HttpStage, accept: str = "text/plain") -> Exposition:
+    """All that a scrape says."""
+    answer = await http.client.get("/metrics", headers={"accept": accept})
+    assert answer.status_code == 200
+    assert answer.headers["content-type"].startswith("application/openmetrics-text") == ("openmetrics" in accept)
+    return Exposition(answer.text)

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.protocols.http.connection.output import HttpOutput
 from logmq.protocols.http.live.events import SERVER_SENT_EVENTS
@@ -104,7 +104,7 @@ class KeptOutput(HttpOutput):
 
     async def holds(self, count: int) -> None:
         """Wait until there are so many records."""
-        await until(lambda: len(self.values) >= count)
+        await eventually(lambda: len(self.values) >= count)
 
 
 @asynccontextmanager

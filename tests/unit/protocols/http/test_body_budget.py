@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.errors import Throttled
 from logmq.limits import HTTP_BODIES_SIZE_MAX, HTTP_BODY_TIME_MAX_S, HTTP_SMALL_BODY_SIZE, MIB
@@ -48,7 +48,7 @@ async def test_half_received_bodies_do_not_fill_the_memory(http: HttpStage) -> N
         await task.__aenter__()
     for client in clients:
         client.send(piece)
-    await until(lambda: all(client.taken for client in clients))
+    await eventually(lambda: all(client.taken for client in clients))
     large, small = (Client("POST", "/topics/t/records", headers=headers) for _ in range(2))
     large.send(piece, more=False)
     small.send(b'{"value": 1}', more=False)
@@ -56,7 +56,7 @@ async def test_half_received_bodies_do_not_fill_the_memory(http: HttpStage) -> N
     await small.run(app)
     assert (large.status, small.status) == (429, 200)
     clients[0].go()
-    await until(lambda: clients[0].ended)
+    await eventually(lambda: clients[0].ended)
     large = Client("POST", "/topics/t/records", headers=headers)
     large.send(piece[: 4 * MIB])
     large.send(b'{"value": 2}', more=False)
@@ -72,7 +72,7 @@ async def test_slow_body_is_refused(tmp_path: Path) -> None:
         client = Client("POST", "/topics/t/records", headers={"host": "localhost", "content-type": "application/json"})
         async with running(client, make_app(http.context)) as task:
             client.send(b" " * (2 * HTTP_SMALL_BODY_SIZE))
-            await until(lambda: client.taken)
+            await eventually(lambda: client.taken)
             http.clock.seconds += HTTP_BODY_TIME_MAX_S + 1
             client.send(b" ")
             await task

@@ -8,11 +8,11 @@ from typing import Any, cast
 import httpx
 import pytest
 from tests.contract.stores import Bench, append
-from tests.exposition import Exposition
-from tests.security import no_security
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.exposition import Exposition
+from tests.support.security import no_security
 from tests.unit.protocols.http.http_session import HttpStage
-from tests.unit.storage.cluster.test_segments import opened
+from tests.unit.storage.cluster.brokers import opened
 
 from logmq.broker.broker import BrokerCore
 from logmq.clock import SYSTEM_CLOCK

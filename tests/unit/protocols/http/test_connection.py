@@ -7,12 +7,8 @@ import json
 from typing import Any
 
 import pytest
-from tests.unit.protocols.http.connection_session import (
-    SLOW_READER_TIMEOUT_S,
-    HttpConnectionSession,
-    request,
-    turns,
-)
+from tests.support.waiting import turns
+from tests.unit.protocols.http.connection_session import SLOW_READER_TIMEOUT_S, HttpConnectionSession, request
 
 from logmq.limits import HTTP_HALF_CLOSED_S, HTTP_HEAD_TIME_MAX_S, HTTP_KEEP_ALIVE_S, HTTP_LINGER_S
 

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 from tests.contract.transactions import data, marker, part
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
-from tests.unit.protocols.http.test_search import Event, events_in
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
+from tests.unit.protocols.http.search_events import Event, events_in
+from tests.unit.protocols.kafka.kafka_session import NOW_MS
 
 from logmq.broker.copying import topic_copy
 from logmq.limits import HTTP_COPIES_MAX
@@ -172,11 +173,11 @@ async def test_disconnect_cancels_the_copy(http: HttpStage, accept: str) -> None
     client.send(b'{"to": "u"}', more=False)
     http.broker.held = True
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: http.context.copies)
+        await eventually(lambda: http.context.copies)
         assert "u" in await names(http)
         client.go()
         await task
-        await until(lambda: not http.context.copies)
+        await eventually(lambda: not http.context.copies)
     assert await names(http) == {"t"}
 
 
@@ -195,11 +196,11 @@ async def test_concurrent_copies_are_limited(http: HttpStage) -> None:
     await http.post("t", {"value": "x"})
     http.broker.held = True
     going = [asyncio.create_task(copy(http, "t", f"u{n}")) for n in range(HTTP_COPIES_MAX)]
-    await until(lambda: len(http.context.copies) == HTTP_COPIES_MAX)
+    await eventually(lambda: len(http.context.copies) == HTTP_COPIES_MAX)
     answer = await http.client.post("/topics/t/copies", json={"to": "v"})
     assert (answer.status_code, answer.headers["retry-after"]) == (429, "1")
     http.broker.held = False
-    await until(lambda: len(http.broker.appends) > HTTP_COPIES_MAX)
+    await eventually(lambda: len(http.broker.appends) > HTTP_COPIES_MAX)
     await http.broker.commit()
     assert {events[-1][0] for events in await asyncio.gather(*going)} == {"end"}
 

@@ -11,8 +11,8 @@ from typing import Any, cast
 
 import httpx
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.broker.streams.state import Row
 from logmq.broker.streams.table import TABLE
@@ -150,7 +150,7 @@ async def test_no_append_follows_the_closing_one(http: HttpStage) -> None:
     await put(http, "s", TEXT)
     http.broker.held = True
     closing = asyncio.create_task(post(http, "s", TEXT | {"Stream-Closed": "true"}, b"end"))
-    await until(lambda: http.broker.appends[-1:] == [2])
+    await eventually(lambda: http.broker.appends[-1:] == [2])
     late = await post(http, "s", TEXT, b"late")
     assert late.json()["code"] == "STREAM_CLOSED"
     http.broker.held = False
@@ -250,7 +250,7 @@ async def test_stream_table_is_compacted(http: HttpStage, monkeypatch: pytest.Mo
     for number in range(200):
         await post(http, "s", TEXT | produced_by("p", 0, number), b"x")
     bounds = http.broker.bounds(TopicPartition(TABLE, 0))
-    await until(lambda: http.broker.bounds(TopicPartition(TABLE, 0)).log_start_offset > 0)
+    await eventually(lambda: http.broker.bounds(TopicPartition(TABLE, 0)).log_start_offset > 0)
     assert bounds.high_watermark > 10_000
     again = begin_anew(http)
     assert (await post(again, "s", TEXT | produced_by("p", 0, 199), b"x")).status_code == 204
@@ -274,18 +274,18 @@ async def test_long_poll_ends_on_records_close_or_deletion(http: HttpStage) -> N
     await put(http, "s", JSON)
     offset = (await http.client.head("/streams/s")).headers["stream-next-offset"]
     waiting = asyncio.create_task(get(http, "s", offset=offset, live="long-poll"))
-    await until(lambda: http.broker.waits == 1)
+    await eventually(lambda: http.broker.waits == 1)
     await http.post("s", {"records": [{"value": 1}]})
     answer = await waiting
     assert (answer.status_code, answer.json()) == (200, [1])
     waiting = asyncio.create_task(get(http, "s", offset="now", live="long-poll"))
-    await until(lambda: http.broker.waits == 1)
+    await eventually(lambda: http.broker.waits == 1)
     await post(http, "s", {"Stream-Closed": "true"})
     answer = await waiting
     assert (answer.status_code, answer.headers["stream-closed"]) == (204, "true")
     await put(http, "other", JSON)
     waiting = asyncio.create_task(get(http, "other", offset="now", live="long-poll"))
-    await until(lambda: http.broker.waits == 1)
+    await eventually(lambda: http.broker.waits == 1)
     await http.client.delete("/streams/other")
     assert (await waiting).status_code == 404
 

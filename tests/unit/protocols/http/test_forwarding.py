@@ -13,9 +13,9 @@ from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
-from tests.security import required_security
+from tests.support.security import required_security
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, running
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.config import Config
 from logmq.errors import NotLeader, Unavailable
@@ -130,9 +130,9 @@ async def test_streamed_response_is_forwarded_piece_by_piece() -> None:
     two = Two(_streaming(pieces))
     client = Client("GET", "/streams/s")
     async with running(client, two) as task:
-        await until(lambda: client.body == b"first")
+        await eventually(lambda: client.body == b"first")
         gate.set()
-        await until(lambda: client.ended)
+        await eventually(lambda: client.ended)
         await task
     assert len(client.body) == 5 + 25 * FORWARDED_PIECE_SIZE
     assert len(two.forwarded) == 0
@@ -141,11 +141,11 @@ async def test_streamed_response_is_forwarded_piece_by_piece() -> None:
     reading = Client("GET", "/streams/s")
     take, reading._take = reading._take, lambda message: _after(held, take, message)  # type: ignore[method-assign]
     async with running(reading, two):
-        await until(lambda: sent[0] >= 8)
+        await eventually(lambda: sent[0] >= 8)
         await asyncio.sleep(0.02)
         assert sent[0] == 8, "one piece is on its way, and one is ready"
         held.set()
-        await until(lambda: reading.ended)
+        await eventually(lambda: reading.ended)
 
 
 async def test_disconnect_ends_the_forwarded_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -176,7 +176,7 @@ async def test_disconnect_ends_the_forwarded_request(monkeypatch: pytest.MonkeyP
     two, client = Two(_streaming(pieces)), Client("GET", "/streams/s")
     stopped.clear()
     async with running(client, two):
-        await until(lambda: client.body == b"first")
+        await eventually(lambda: client.body == b"first")
         client.go()
         await asyncio.wait_for(stopped.wait(), 30)
     assert len(two.forwarded) == 0
@@ -191,7 +191,7 @@ async def test_disconnect_ends_the_forwarded_request(monkeypatch: pytest.MonkeyP
         assert len(two.forwarded) == 0
         two.lost = True
         held.set()
-        await until(lambda: client.ended)
+        await eventually(lambda: client.ended)
     assert client.body == b"first"
 
 
@@ -206,10 +206,10 @@ async def test_ending_a_login_ends_the_forwarded_response() -> None:
 
     two, client = Two(_streaming(pieces)), Client("GET", "/streams/s")
     async with running(client, two):
-        await until(lambda: client.body == b"first")
+        await eventually(lambda: client.body == b"first")
         two.security.sessions.end_user("ann")
         gate.set()
-        await until(lambda: client.ended)
+        await eventually(lambda: client.ended)
     assert client.body == b"first"
     assert len(two.forwarded) == 0
 

@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.live_session import subscribed
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import LIVE_WAITING_SIZE_MAX
@@ -128,7 +128,7 @@ async def test_sent_and_skipped_records_add_up(http: HttpStage, hub: Hub) -> Non
             events = output.events
             return sum(event.data["count"] if event.name == "skipped" else 1 for event in events)
 
-        await until(lambda: accounted() >= 7000)
+        await eventually(lambda: accounted() >= 7000)
         assert accounted() == 7000
         assert 0 < len(output.values) <= 30
         assert output.events[-1].id == "6999"
@@ -246,7 +246,7 @@ async def test_idle_stream_gets_keep_alives(http: HttpStage, hub: Hub, monkeypat
     await put(http, "t", 0)
     async with subscribed(http, hub, "t") as (output, _):
         await output.holds(1)
-        await until(lambda: output.pieces.count(b"3\r\n:\n\n\r\n") >= 2)
+        await eventually(lambda: output.pieces.count(b"3\r\n:\n\n\r\n") >= 2)
     assert len(output.events) == 1
 
 
@@ -266,11 +266,11 @@ async def test_a_sampled_stream_keeps_up(http: HttpStage, hub: Hub, monkeypatch:
     monkeypatch.setattr(hub_module, "LIVE_SAMPLED_PAUSE_S", 0.5)
     await put(http, "t", 0)
     async with subscribed(http, hub, "t", offset="latest", rate_max=5) as (output, _):
-        await until(lambda: len(output.pieces) == 1)
+        await eventually(lambda: len(output.pieces) == 1)
         await asyncio.sleep(0.02)
         began = time.monotonic()
         for start in range(1, 20_001, 4000):
             await put(http, "t", *range(start, start + 4000))
-        await until(lambda: bool(output.events) and output.events[-1].id == "20000")
+        await eventually(lambda: bool(output.events) and output.events[-1].id == "20000")
         assert len(output.pieces) < 60
         assert len(output.values) <= 5 * (time.monotonic() - began + 2)

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 from starlette.requests import HTTPConnection
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
 from tests.unit.protocols.http.live_session import KeptOutput
-from tests.unit.protocols.kafka.kafka_session import until
 
 from logmq.limits import HTTP_LOGINS_A_USER_MAX
 from logmq.protocols.http.access.sessions import authenticate
@@ -138,7 +138,7 @@ async def test_a_durable_stream_ends(http: HttpStage, begin: Begin, finish: Fini
     headers, context = await begin(http), http.context
     client = request("/streams/events", f"offset=now&live={live}", headers)
     async with running(client, make_app(context)) as task:
-        await until(lambda: http.broker.waits > 0)
+        await eventually(lambda: http.broker.waits > 0)
         await finish(http, headers)
         assert not task.done()
         context.security.sessions.check()
@@ -176,7 +176,7 @@ async def test_an_upload_ends(http: HttpStage) -> None:
     client = Client("POST", "/topics/orders/records", headers={**headers, **kind})
     async with running(client, make_app(context)) as task:
         client.send(b'{"value": "two"}\n')
-        await until(lambda: len(http.broker.appends) == 3)  # two of them are the fixture's
+        await eventually(lambda: len(http.broker.appends) == 3)  # two of them are the fixture's
         await revoke(http, headers)
         context.security.sessions.check()
         client.send(b'{"value": "three"}\n', more=False)

@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
-from tests.unit.protocols.kafka.kafka_session import turns, until
 
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.app import make_app
@@ -100,7 +100,7 @@ async def test_a_slice_is_read_while_one_is_committed(http: HttpStage, monkeypat
     async with running(client, make_app(http.context)) as task:
         line = b'{"value": "%s"}\n' % (b"x" * 90)
         client.send(line)
-        await until(lambda: len(http.broker.appends) == 1)
+        await eventually(lambda: len(http.broker.appends) == 1)
         for _ in range(100):
             client.send(line)
         client.send(b"", more=False)
@@ -134,7 +134,7 @@ async def test_a_wrong_line_ends_the_request(http: HttpStage, line: bytes, field
     client = Client("POST", "/topics/t/records", headers=LINES)
     async with running(client, make_app(http.context)) as task:
         client.send(b'{"value": 0}\n{"value": 1}\n')
-        await until(lambda: len(http.broker.appends) == 1)
+        await eventually(lambda: len(http.broker.appends) == 1)
         client.send(b'{"value": 2}\n' + line + b'\n{"value": 4}\n')
         await task
     problem = json.loads(client.body)

@@ -7,8 +7,8 @@ import json
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
-from tests.unit.protocols.kafka.kafka_session import turns, until
 
 from logmq.model import Format, TopicPartition
 from logmq.protocols import ingest
@@ -373,7 +373,7 @@ async def test_response_comes_after_the_commit(http: HttpStage) -> None:
     client = Client("POST", "/topics/t/records")
     client.send(b"x", more=False)
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: len(http.broker.appends) == 2)
+        await eventually(lambda: len(http.broker.appends) == 2)
         await turns()
         assert client.status is None
         await http.broker.commit()

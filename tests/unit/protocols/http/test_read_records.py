@@ -8,8 +8,9 @@ import json
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
+from tests.unit.protocols.kafka.kafka_session import NOW_MS
 
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.app import make_app
@@ -176,7 +177,7 @@ async def test_a_long_poll_is_answered_when_records_come(http: HttpStage, accept
     client = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=20000", {"accept": accept})
     client.send(b"", more=False)
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: client.taken)
+        await eventually(lambda: client.taken)
         assert not task.done()
         await http.post("t", {"value": "news"})
         await task
@@ -191,7 +192,7 @@ async def test_a_long_poll_for_a_value_passes_over_no_record(http: HttpStage) ->
     client = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=20000", headers)
     client.send(b"", more=False)
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: client.taken)
+        await eventually(lambda: client.taken)
         await http.post("t", {"records": [{"value": "first"}, {"value": "second"}]})
         await task
     assert (bytes(client.body), client.headers["logmq-next-offset"]) == (b"first", "2")
@@ -204,7 +205,7 @@ async def test_a_long_poll_ends_empty(http: HttpStage) -> None:
     leaving = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
     leaving.send(b"", more=False)
     async with running(leaving, make_app(http.context)) as task:
-        await until(lambda: leaving.taken)
+        await eventually(lambda: leaving.taken)
         leaving.go()
         await task
     staying = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
@@ -221,7 +222,7 @@ async def test_long_poll_fails_if_its_topic_is_deleted(http: HttpStage) -> None:
     client = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
     client.send(b"", more=False)
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: client.taken)
+        await eventually(lambda: client.taken)
         await http.broker.drop_topic("t")
         await task
     assert client.status == 404

@@ -9,12 +9,11 @@ from typing import Any
 
 import pytest
 from tests.contract.transactions import T0, data, marker, part
-from tests.exposition import Exposition
-from tests.unit.protocols.http.http_session import HttpStage, http_stage
-from tests.unit.protocols.http.test_groups import at, committed, joined, produced
-from tests.unit.protocols.http.test_rights import opened
-from tests.unit.protocols.http.test_scrape import scraped
-from tests.unit.protocols.test_transaction_readers import put
+from tests.support.exposition import Exposition
+from tests.unit.protocols.http.group_setup import at, committed, joined, produced
+from tests.unit.protocols.http.http_session import HttpStage, http_stage, scraped
+from tests.unit.protocols.http.secured_site import opened
+from tests.unit.protocols.transaction_records import put
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.reporting import counts

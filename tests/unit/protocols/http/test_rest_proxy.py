@@ -8,8 +8,8 @@ from typing import Any
 
 import httpx
 import pytest
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.http.http_session import Client, HttpStage, http_stage, running
-from tests.unit.protocols.kafka.kafka_session import turns, until
 
 from logmq.model import Format
 from logmq.protocols.http.app import make_app
@@ -232,7 +232,7 @@ async def test_v3_streaming(http: HttpStage) -> None:
             await turns(50)
             assert client.body.count(b"\n") == number
             client.send(b"}")
-            await until(lambda number=number: client.body.count(b"\n") == number + 1)
+            await eventually(lambda number=number: client.body.count(b"\n") == number + 1)
         client.send(b"", more=False)
         await task
     assert (client.status, client.ended) == (200, True)

@@ -5,81 +5,23 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
-import httpx
 import pytest
-from tests.security import required_security
-from tests.unit.protocols.http.http_session import Client, running
+from tests.support.waiting import eventually
+from tests.unit.protocols.http.http_session import Client
 from tests.unit.protocols.http.live_session import KeptOutput
-from tests.unit.protocols.kafka.kafka_session import stage, until
+from tests.unit.protocols.http.secured_site import Site, opened
 
-from logmq.broker.broker import BrokerCore
-from logmq.config import Config, SyncMode
-from logmq.protocols.http.access.sessions import PEER
-from logmq.protocols.http.app import make_app
-from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.events import SERVER_SENT_EVENTS
 from logmq.protocols.http.live.hub import Hub, Selection
 from logmq.protocols.http.live.positions import at_offset
 from logmq.protocols.http.live.subscription import LiveSubscription
 from logmq.protocols.http.records.stored_records import RecordView
 from logmq.protocols.http.routes import API_ROUTES
-from logmq.security.rule_filter import EVERY_RULE
-from logmq.wire.acl import parse_rule
 
 NEEDS = {route.name: route.rights for route in API_ROUTES}
-
-
-@dataclass
-class Site:
-    """A broker that knows its clients by their certificates, and the application around it."""
-
-    context: HttpContext
-    app: Any
-
-    def client(self, name: str) -> httpx.AsyncClient:
-        """Somebody who has shown a certificate."""
-        transport = httpx.ASGITransport(app=self._seen_as(name))
-        return httpx.AsyncClient(transport=transport, base_url="http://localhost")
-
-    def _seen_as(self, name: str) -> Any:
-        async def app(scope: Any, receive: Any, send: Any) -> None:
-            await self.app({**scope, "extensions": {PEER: name}}, receive, send)
-
-        return app
-
-    def running_as(self, name: str, client: Client) -> Any:
-        """A request of somebody's that is being answered."""
-        return running(client, self._seen_as(name))
-
-    async def allow(self, *texts: str) -> None:
-        """Add rules."""
-        await self.context.security.rules.add(map(parse_rule, texts))
-
-    async def deny_all(self) -> None:
-        """Take away all rules."""
-        await self.context.security.rules.remove([EVERY_RULE])
-
-
-@asynccontextmanager
-async def opened(directory: Path) -> AsyncIterator[Site]:
-    config = Config(
-        data_dir=directory, sync=SyncMode("never"), authentication="required", superusers=("root",), insecure=True
-    )
-    async with stage(directory, config) as made:
-        security = required_security(config, made.clock)
-        await made.broker.start_schedules(security)
-        context = HttpContext(cast(BrokerCore, made.broker), security, config, made.clock)
-        try:
-            yield Site(context, make_app(context))
-        finally:
-            context.stopping.set()
-            security.close()
-            await made.broker.stop()
 
 
 @pytest.fixture
@@ -384,7 +326,7 @@ async def test_a_durable_stream_ends_with_the_right(site: Site, live: str) -> No
     client = Client("GET", "/streams/events", f"offset=now&live={live}")
     async with site.running_as("alice", client) as task:
         if live == "sse":
-            await until(lambda: b"event: control" in client.body)
+            await eventually(lambda: b"event: control" in client.body)
         else:
             await asyncio.sleep(0.02)
         assert not task.done()
@@ -401,7 +343,7 @@ async def test_a_copy_ends_with_the_right(site: Site) -> None:
     async with site.client("root") as root:
         await root.put("/quotas/default", json={"produce": 1})
         async with site.running_as("alice", client) as task:
-            await until(lambda: b'"copied_records":1' in client.body)
+            await eventually(lambda: b'"copied_records":1' in client.body)
             assert (await root.get("/topics/copy")).status_code == 200
             await site.deny_all()
             await asyncio.wait_for(task, 30)

@@ -13,9 +13,9 @@ import pytest
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.exposition import generate_latest
 from tests.contract.transactions import part
-from tests.exposition import Exposition
-from tests.unit.protocols.http.http_session import HttpStage
-from tests.unit.protocols.http.test_queues import joined_share
+from tests.support.exposition import Exposition
+from tests.unit.protocols.http.http_session import HttpStage, scraped
+from tests.unit.protocols.http.queue_calls import joined_share
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.offsets import StoredOffset
@@ -30,14 +30,6 @@ DOCS = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 OPEN_METRICS = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1"
 """As Prometheus 2 asks."""
 ODD_NAME = 'a "group"\nwith \\ and ä'
-
-
-async def scraped(http: HttpStage, accept: str = "text/plain") -> Exposition:
-    """All that a scrape says."""
-    answer = await http.client.get("/metrics", headers={"accept": accept})
-    assert answer.status_code == 200
-    assert answer.headers["content-type"].startswith("application/openmetrics-text") == ("openmetrics" in accept)
-    return Exposition(answer.text)
 
 
 async def filled(http: HttpStage) -> None:

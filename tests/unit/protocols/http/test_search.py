@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import gzip
-import json
 from typing import Any
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, until
+from tests.unit.protocols.http.search_events import events_in, search_in
+from tests.unit.protocols.kafka.kafka_session import NOW_MS
 
 from logmq.broker.consuming import reading
 from logmq.model import Format, TopicPartition
@@ -18,24 +19,6 @@ from logmq.protocols.http.handlers import search
 from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, batch_of, encode, encode_values
 from logmq.storage.engine import Append
-
-Event = tuple[str, Any]
-
-
-def events_in(text: str) -> list[Event]:
-    """Names and data."""
-    found = []
-    for event in text.split("\n\n")[:-1]:
-        name, data = event.split("\n")
-        found.append((name.removeprefix("event: "), json.loads(data.removeprefix("data: "))))
-    return found
-
-
-async def search_in(http: HttpStage, topic: str, **query: Any) -> list[Event]:
-    answer = await http.client.get(f"/topics/{topic}/search", params=query)
-    assert answer.status_code == 200, answer.text
-    assert answer.headers["content-type"].startswith("text/event-stream")
-    return events_in(answer.text)
 
 
 async def offsets(http: HttpStage, topic: str, **query: Any) -> list[int]:
@@ -199,7 +182,7 @@ async def test_concurrent_searches_are_limited(http: HttpStage, monkeypatch: pyt
     await http.post("t", {"value": "hit"})
     gate = Gate(monkeypatch)
     going = [asyncio.create_task(search_in(http, "t", query="hit")) for _ in range(4)]
-    await until(lambda: gate.waiting == 4)
+    await eventually(lambda: gate.waiting == 4)
     answer = await http.client.get("/topics/t/search?query=hit")
     assert (answer.status_code, answer.headers["retry-after"], answer.json()["code"]) == (429, "1", "THROTTLED")
     gate.open.set()
@@ -214,7 +197,7 @@ async def test_disconnect_ends_the_search(http: HttpStage, monkeypatch: pytest.M
     client = Client("GET", "/topics/t/search", "query=hit")
     client.send(b"", more=False)
     async with running(client, make_app(http.context)) as task:
-        await until(lambda: gate.waiting == 1)
+        await eventually(lambda: gate.waiting == 1)
         client.go()
         await task
     assert gate.waiting == 0

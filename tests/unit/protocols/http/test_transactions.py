@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from tests.unit.protocols.http.group_setup import committed, joined, left
 from tests.unit.protocols.http.http_session import HttpStage
-from tests.unit.protocols.http.test_groups import committed, joined, left
 
 from logmq.model import Format
 

@@ -1,7 +1,8 @@
 """A WebSocket's connection, frame by frame, with a clock that the test moves."""
 
 import pytest
-from tests.unit.protocols.http.connection_session import HttpConnectionSession, turns
+from tests.support.waiting import turns
+from tests.unit.protocols.http.connection_session import HttpConnectionSession
 from websockets.client import ClientProtocol
 from websockets.frames import Frame, Opcode
 from websockets.uri import parse_uri

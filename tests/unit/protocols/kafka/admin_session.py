@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from kio.serial import entity_reader
-from tests.batches import with_producer
+from tests.support.batches import with_producer
+from tests.support.brokers import core_in
+from tests.support.clocks import MovedClock
 
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config
@@ -24,10 +26,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records.records import BatchRecord, encode
-from logmq.security.security import Security
-from logmq.storage.engine import Append, ProducerBatch, specs_of
-from logmq.storage.local.files import Directory
-from logmq.storage.local.meta import SqliteMeta
+from logmq.storage.engine import Append, ProducerBatch
 from logmq.storage.local.store import LocalStore
 from logmq.wire.acl import parse_rule
 from logmq.wire.login_method import Method
@@ -37,26 +36,13 @@ KEYS = {api.name: api.key for api in APIS.values()}
 
 
 @dataclass
-class StillClock:
-    """A clock that stands still until a test moves it."""
-
-    ms: int = 1_000_000_000
-
-    def now_ms(self) -> int:
-        return self.ms
-
-    def monotonic(self) -> float:
-        return self.ms / 1000
-
-
-@dataclass
 class AdminSession:
     """A client of a broker."""
 
     broker: BrokerCore
     store: LocalStore
     context: KafkaContext
-    clock: StillClock = field(default_factory=StillClock)
+    clock: MovedClock = field(default_factory=MovedClock)
 
     def as_user(self, name: str, address: str = "10.0.0.7") -> AdminSession:
         """The same broker, as seen by a client that has logged in as this user; requires `authentication=required`."""
@@ -115,21 +101,15 @@ class AdminSession:
 async def admin_session(path: Path, config: Config | None = None) -> AsyncIterator[AdminSession]:
     """A broker in the directory, from start to stop."""
     config = config or Config(data_dir=path)
-    clock = StillClock()
-    directory = Directory(path)
-    meta = SqliteMeta(path, config, clock)
-    specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
-    store = LocalStore.open(directory, specs, config, clock, lambda error: None)
-    try:
-        broker = await BrokerCore.start(meta, store, config, clock)
-        security = await Security.open(meta, config, clock)
+    clock = MovedClock(1_000_000_000)
+    async with core_in(path, config, clock) as (broker, store, security):
         session = security.session("kafka", "127.0.0.1")
         context = KafkaContext(
             broker, config, clock, "localhost", 8080, broker.cluster_id, security, session, SharedState()
         )
         yield AdminSession(broker, store, context, clock)
-        await broker.transactions.coordinators.close()
-    finally:
-        await store.close()
-        await meta.close()
-        directory.close()
+
+
+ALL_VERSIONS = {
+    api.name: [(api.key, version) for version in range(api.min_version, api.max_version + 1)] for api in APIS.values()
+}

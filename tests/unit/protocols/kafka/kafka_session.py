@@ -14,6 +14,9 @@ from pathlib import Path
 from typing import Any, cast
 
 from kio.serial import entity_reader
+from tests.support.brokers import core_in
+from tests.support.clocks import SplitClock
+from tests.support.waiting import eventually
 from tests.unit.protocols.text_session import FakeTransport
 
 from logmq.broker.broker import BrokerCore
@@ -29,27 +32,10 @@ from logmq.protocols.kafka.schemas import request_schema, response_schema
 from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records.records import BatchRecord, encode
 from logmq.security.security import Security
-from logmq.storage.engine import Append, Appending, AppendResult, specs_of
-from logmq.storage.local.files import Directory
-from logmq.storage.local.meta import SqliteMeta
-from logmq.storage.local.store import LocalStore
+from logmq.storage.engine import Append, Appending, AppendResult
 
 KEYS = {api.name: api.key for api in APIS.values()}
 NOW_MS = 1_700_000_000_000
-
-
-@dataclass
-class MovedClock:
-    """A clock that stands still until a test moves it."""
-
-    ms: int = NOW_MS
-    seconds: float = 0.0
-
-    def now_ms(self) -> int:
-        return self.ms
-
-    def monotonic(self) -> float:
-        return self.seconds
 
 
 @dataclass
@@ -164,7 +150,7 @@ class KafkaSession:
     """One client."""
 
     def __init__(
-        self, broker: HeldBroker, security: Security, config: Config, clock: MovedClock, intake: Intake
+        self, broker: HeldBroker, security: Security, config: Config, clock: SplitClock, intake: Intake
     ) -> None:
         self.clock = clock
         self.lost = False
@@ -229,22 +215,9 @@ class KafkaSession:
 
     async def response(self) -> bytes:
         """The next response."""
-        await until(lambda: self._taken < len(self.transport.written) or self.lost)
+        await eventually(lambda: self._taken < len(self.transport.written) or self.lost)
         (data,) = self.responses()
         return data
-
-
-async def until(condition: Any) -> None:
-    """Let other tasks run until the condition holds, or the test times out."""
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - whatever it is that others change
-            await asyncio.sleep(0.0005)
-
-
-async def turns(count: int = 20) -> None:
-    """Let other tasks run, so that everything that can happen has happened."""
-    for _ in range(count):
-        await asyncio.sleep(0)
 
 
 @dataclass
@@ -254,7 +227,7 @@ class Stage:
     broker: HeldBroker
     security: Security
     config: Config
-    clock: MovedClock
+    clock: SplitClock
     intake: Intake
 
     def session(self, security: Security | None = None) -> KafkaSession:
@@ -266,23 +239,10 @@ class Stage:
 async def stage(directory: Path, config: Config | None = None) -> AsyncIterator[Stage]:
     """A broker in an empty directory."""
     config = config or Config(data_dir=directory, sync=SyncMode("never"))
-    clock = MovedClock()
-    files = Directory(directory)
-    meta = SqliteMeta(directory, config, clock)
-    specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
-    store = LocalStore.open(files, specs, config, clock, lambda error: None)
-    try:
-        intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
-        broker = await BrokerCore.start(meta, store, config, clock)
-        security = await Security.open(meta, config, clock)
-        try:
-            yield Stage(HeldBroker(broker), security, config, clock, intake)
-        finally:
-            await broker.stop()
-    finally:
-        await store.close()
-        await meta.close()
-        files.close()
+    clock = SplitClock()
+    intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
+    async with core_in(directory, config, clock) as core:
+        yield Stage(HeldBroker(core.broker), core.security, config, clock, intake)
 
 
 def batch(*values: bytes | None, key: bytes | None = None, timestamp_ms: int = NOW_MS) -> bytes:

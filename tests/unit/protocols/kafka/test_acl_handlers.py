@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.test_rights import NO_FILTER, RULE
+from tests.unit.protocols.kafka.rule_fields import NO_FILTER, RULE
 
 from logmq.config import Config
 from logmq.errors import DiskFull

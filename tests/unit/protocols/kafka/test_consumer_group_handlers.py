@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.test_group_handlers import commit, join, member
+from tests.unit.protocols.kafka.group_requests import beat, commit, join, member
 
 from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.subscription import assigned_partitions, encode_assignment
@@ -26,20 +26,6 @@ async def client(tmp_path: Path) -> AsyncIterator[AdminSession]:
     async with admin_session(tmp_path) as session:
         await session.make("orders", 3)
         yield session
-
-
-async def beat(client: AdminSession, member_id: str = "a", epoch: int = 0, version: int = 1, **changes: Any) -> Any:
-    """A heartbeat; with epoch 0 it has all fields that a join needs."""
-    fields: dict[str, Any] = {"group_id": "billing", "member_id": member_id, "member_epoch": epoch}
-    fields |= {
-        "topic_partitions": None,
-        "subscribed_topic_names": None,
-        "rebalance_timeout": timedelta(milliseconds=-1),
-    }
-    if epoch == 0:
-        fields |= {"rebalance_timeout": timedelta(seconds=60), "subscribed_topic_names": ("orders",)}
-        fields |= {"topic_partitions": ()}
-    return await client.ask("consumer_group_heartbeat", version, **{**fields, **changes})
 
 
 def assigned(response: Any) -> list[int]:

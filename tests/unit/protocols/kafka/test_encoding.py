@@ -12,7 +12,7 @@ from uuid import UUID
 import pytest
 from kio.schema.errors import ErrorCode
 from kio.serial import entity_writer
-from tests.unit.protocols.kafka.test_messages import ALL_VERSIONS
+from tests.unit.protocols.kafka.admin_session import ALL_VERSIONS
 
 from logmq.protocols.kafka.encoding import Shared, is_small
 from logmq.protocols.kafka.messages import write_response

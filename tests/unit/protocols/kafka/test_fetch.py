@@ -7,6 +7,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.kafka.kafka_session import (
     KafkaSession,
     Stage,
@@ -15,7 +16,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     fetch_fields,
     metadata_fields,
     produce_fields,
-    until,
 )
 
 from logmq.errors import Damaged
@@ -120,12 +120,12 @@ async def test_min_bytes_are_waited_for(staged: Stage, topic: str) -> None:
     reader, writer = staged.session(), staged.session()
     data = batch(b"x" * 100)
     sent = reader.send("fetch", 11, **fetch_fields(topic, {0: 0, 1: 0}, wait_ms=3_600_000, min_bytes=2 * len(data)))
-    await until(lambda: staged.broker.waits == 1)  # one for both partitions
+    await eventually(lambda: staged.broker.waits == 1)  # one for both partitions
     await put(writer, topic, data)
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     assert reader.order() == []
     await put(writer, topic, data, data)
-    await until(lambda: reader.order() == [sent])
+    await eventually(lambda: reader.order() == [sent])
     began = asyncio.get_running_loop().time()
     response = await writer.ask("fetch", 11, **fetch_fields(topic, {0: 0}, wait_ms=30, min_bytes=1 << 20))
     assert 0.02 < asyncio.get_running_loop().time() - began < 5
@@ -153,7 +153,7 @@ async def test_a_dropped_topic_ends_the_wait(staged: Stage, topic: str, version:
     reader = staged.session()
     fields = fetch_fields(named(staged, topic, version), {0: 0}, wait_ms=3_600_000)
     reader.send("fetch", version, **fields)
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     await staged.broker.drop_topic(topic)
     waited = decode_response("fetch", version, await reader.response())
     for response in (waited, await reader.ask("fetch", version, **fields)):
@@ -353,11 +353,11 @@ async def test_a_thousand_partitions(staged: Stage) -> None:
     sent = reader.send(
         "fetch", 13, **fetch_fields(topic_id(staged.broker.topics.get("wide")), offsets, wait_ms=3_600_000)
     )
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     assert len(asyncio.all_tasks()) < 20
     fields = produce_fields("wide", batch(b"x"))
     fields["topic_data"][0]["partition_data"][0]["index"] = 777
     await writer.ask("produce", 9, **fields)
-    await until(lambda: reader.order() == [sent])
+    await eventually(lambda: reader.order() == [sent])
     assert staged.broker.waits == 0
     assert len((await writer.ask("metadata", 12, **metadata_fields("wide"))).topics[0].partitions) == 1000

@@ -13,6 +13,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.broker.groups.classic.scene import subscription
 from tests.unit.protocols.kafka.admin_session import KEYS, AdminSession, admin_session
+from tests.unit.protocols.kafka.group_requests import REBALANCE, SESSION, commit, join, member
 from tests.unit.protocols.kafka.kafka_session import KafkaSession, stage
 
 from logmq.broker.groups.classic.groups import ClassicGroups
@@ -26,8 +27,6 @@ from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.records import frames
 from logmq.storage.engine import Append
 
-SESSION = timedelta(seconds=10)
-REBALANCE = timedelta(seconds=60)
 ORDERS = TopicPartition("orders", 0)
 
 
@@ -41,18 +40,6 @@ async def client(tmp_path: Path) -> AsyncIterator[AdminSession]:
 def versions(name: str) -> list[int]:
     api = APIS[KEYS[name]]
     return list(range(api.min_version, api.max_version + 1))
-
-
-async def join(client: AdminSession, version: int | None = None, **changes: Any) -> Any:
-    fields = {
-        "group_id": "billing",
-        "session_timeout": SESSION,
-        "rebalance_timeout": REBALANCE,
-        "member_id": "",
-        "protocol_type": "consumer",
-        "protocols": ({"name": "range", "metadata": subscription("orders")},),
-    }
-    return await client.ask("join_group", version, **{**fields, **changes})
 
 
 async def joins_alone(session: KafkaSession) -> Any:
@@ -89,48 +76,6 @@ async def test_a_lone_member_waits_for_nobody(tmp_path: Path) -> None:
         first.connection.connection_lost(None)
         answer = await joins_alone(made.session())  # the clock stands still: no time is waited out
         assert (answer.generation_id, len(answer.members)) == (1, 1)
-
-
-async def member(client: AdminSession, assignment: bytes = b"mine") -> str:
-    """A single member of a stable generation 1."""
-    member_id: str = (await join(client, 3)).member_id
-    response = await client.ask(
-        "sync_group",
-        group_id="billing",
-        generation_id=1,
-        member_id=member_id,
-        assignments=({"member_id": member_id, "assignment": assignment},),
-    )
-    assert (response.error_code, response.assignment) == (ErrorCode.none, assignment)
-    return member_id
-
-
-async def commit(client: AdminSession, offset: int = 5, version: int | None = None, **changes: Any) -> list[ErrorCode]:
-    """Commit an offset for partition 0 of `orders` without being a member."""
-    topics = (
-        {
-            "name": "orders",
-            "topic_id": topic_id(client.broker.topics.get("orders")),
-            "partitions": (
-                {
-                    "partition_index": 0,
-                    "committed_offset": offset,
-                    "committed_leader_epoch": 3,
-                    "committed_metadata": "half way",
-                },
-            ),
-        },
-    )
-    fields = {
-        "group_id": "billing",
-        "member_id": "",
-        "generation_id": -1,
-        "generation_id_or_member_epoch": -1,
-        "retention_time": timedelta(milliseconds=-1),
-        "topics": topics,
-    }
-    response = await client.ask("offset_commit", 9 if version is None else version, **{**fields, **changes})
-    return [one.error_code for topic in response.topics for one in topic.partitions]
 
 
 async def committed(client: AdminSession, group: str = "billing", *indexes: int) -> list[int]:

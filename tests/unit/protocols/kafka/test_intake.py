@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.support.waiting import eventually
 from tests.unit.protocols.kafka.kafka_session import (
     KafkaSession,
     Stage,
@@ -11,7 +12,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     fetch_fields,
     metadata_fields,
     produce_fields,
-    until,
 )
 from tests.unit.protocols.text_session import ManualTime
 
@@ -191,7 +191,7 @@ async def test_a_connection_without_room_is_not_read_from(narrow: Stage, topic: 
     narrow.broker.held = False
     await narrow.broker.commit()
     second.connection.data_received(data[len(data) // 2 :])
-    await until(lambda: first.order() and second.order())
+    await eventually(lambda: first.order() and second.order())
     assert narrow.intake.reserved_bytes == 0
 
 
@@ -218,16 +218,16 @@ async def test_a_request_that_waits_for_its_turn_keeps_its_room(narrow: Stage, t
     client = narrow.session()
     poll = encode_request("fetch", 11, fetch_fields(topic, {0: 0}, wait_ms=3_600_000))
     client.connection.data_received(poll)
-    await until(lambda: narrow.broker.waits == 1)
+    await eventually(lambda: narrow.broker.waits == 1)
     client.connection.data_received(data[: len(data) // 2])
     assert not client.transport.reading  # it could not be taken anyway
     other = half_sent(narrow, data)
     assert other.transport.reading
     other.connection.data_received(data[len(data) // 2 :])
-    await until(lambda: len(client.order()) == 1 and other.order())  # what the other stored ends the poll
-    await until(lambda: client.transport.reading)
+    await eventually(lambda: len(client.order()) == 1 and other.order())  # what the other stored ends the poll
+    await eventually(lambda: client.transport.reading)
     client.connection.data_received(data[len(data) // 2 :])
-    await until(lambda: len(client.order()) == 2)
+    await eventually(lambda: len(client.order()) == 2)
 
 
 async def test_who_does_not_finish_loses_its_connection_and_no_other(staged: Stage, topic: str) -> None:
@@ -237,7 +237,7 @@ async def test_who_does_not_finish_loses_its_connection_and_no_other(staged: Sta
     data = request(topic)
     guilty, waiting = half_sent(staged, data), half_sent(staged, data)
     time.advance(KAFKA_RECEIVE_SILENCE_MAX_S)
-    await until(lambda: guilty.lost)
+    await eventually(lambda: guilty.lost)
     assert waiting.transport.reading
     waiting.connection.data_received(data[len(data) // 2 :])
-    await until(waiting.order)
+    await eventually(waiting.order)

@@ -7,6 +7,7 @@ import struct
 from datetime import timedelta
 
 import pytest
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.kafka.kafka_session import (
     Stage,
     batch,
@@ -16,8 +17,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     framed,
     metadata_fields,
     produce_fields,
-    turns,
-    until,
 )
 
 from logmq.errors import DiskFull
@@ -41,7 +40,7 @@ async def test_pipelined_produces_are_one_after_the_other_at_the_broker(staged: 
     assert len(staged.broker.appends) == 5
     assert client.order() == []
     await staged.broker.commit()
-    await until(lambda: client.order() == ids)
+    await eventually(lambda: client.order() == ids)
 
 
 async def test_a_refused_produce_does_not_overtake(staged: Stage, topic: str) -> None:
@@ -65,7 +64,7 @@ async def test_other_requests_wait_for_what_was_appended(staged: Stage, topic: s
     await turns()
     assert client.order() == []
     await staged.broker.commit()
-    await until(lambda: len(client.order()) == 2)
+    await eventually(lambda: len(client.order()) == 2)
     responses = client.responses()
     assert [struct.unpack_from(">i", each, 4)[0] for each in responses] == [first, second]
     fetched = decode_response("fetch", 4, responses[1])
@@ -76,9 +75,9 @@ async def test_a_long_poll_holds_up_nobody_else(staged: Stage, topic: str) -> No
     """While one client's Fetch waits, another client can produce, which answers the Fetch."""
     reader, writer = staged.session(), staged.session()
     waiting = reader.send("fetch", 11, **fetch_fields(topic, {0: 0, 1: 0}, wait_ms=60_000))
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     await writer.ask("produce", 9, **produce_fields(topic, batch(b"x")))
-    await until(lambda: reader.order() == [waiting])
+    await eventually(lambda: reader.order() == [waiting])
     assert staged.broker.waits == 0
 
 
@@ -87,11 +86,11 @@ async def test_a_client_that_leaves_ends_its_wait(staged: Stage, topic: str) -> 
     lost, closed = staged.session(), staged.session()
     for client in (lost, closed):
         client.send("fetch", 11, **fetch_fields(topic, {0: 0, 1: 0}, wait_ms=3_600_000))
-    await until(lambda: staged.broker.waits == 2)
+    await eventually(lambda: staged.broker.waits == 2)
     lost.transport.lose()
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     closed.connection.eof_received()
-    await until(lambda: staged.broker.waits == 0 and closed.lost)
+    await eventually(lambda: staged.broker.waits == 0 and closed.lost)
 
 
 async def test_draining_ends_a_wait_at_once(staged: Stage, topic: str) -> None:
@@ -100,9 +99,9 @@ async def test_draining_ends_a_wait_at_once(staged: Stage, topic: str) -> None:
     reader.send("fetch", 11, **fetch_fields(topic, {0: 0}, wait_ms=3_600_000))
     staged.broker.held = True
     written = writer.send("produce", 9, **produce_fields(topic, batch(b"x")))
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     draining = asyncio.gather(reader.connection.drain(), writer.connection.drain())
-    await until(lambda: reader.lost)
+    await eventually(lambda: reader.lost)
     assert not writer.lost
     await staged.broker.commit()
     await draining
@@ -118,7 +117,7 @@ async def test_reading_pauses_while_requests_wait(staged: Stage, topic: str) -> 
     assert not client.transport.reading
     writer = staged.session()
     await writer.ask("produce", 9, **produce_fields(topic, batch(b"x")))
-    await until(lambda: client.transport.reading)
+    await eventually(lambda: client.transport.reading)
     assert client.order() == [1, 2]
 
 
@@ -129,13 +128,13 @@ async def test_a_client_that_does_not_read_is_not_served(staged: Stage, topic: s
     client.transport.room = 50_000
     for _ in range(10):
         client.send("fetch", 11, **fetch_fields(topic, {0: 0}))
-    await until(lambda: client.transport.paused_writing)
+    await eventually(lambda: client.transport.paused_writing)
     await turns(100)
     assert len(client.transport.written) < 110_000
     assert not client.transport.reading
     for number in range(2, 11):
         client.transport.read()
-        await until(lambda last=number: client.order() == list(range(1, last + 1)))
+        await eventually(lambda last=number: client.order() == list(range(1, last + 1)))
 
 
 async def test_a_client_that_never_reads_is_dropped(staged: Stage, topic: str) -> None:
@@ -144,7 +143,7 @@ async def test_a_client_that_never_reads_is_dropped(staged: Stage, topic: str) -
     await writer.ask("produce", 9, **produce_fields(topic, batch(b"x" * 100_000)))
     client.transport.room = 50_000
     client.send("fetch", 11, **fetch_fields(topic, {0: 0}))
-    await until(lambda: client.transport.paused_writing)
+    await eventually(lambda: client.transport.paused_writing)
     staged.clock.seconds = staged.config.slow_reader_timeout_ms / 1000 + 1
     client.connection._check_deadlines()
     writer.connection._check_deadlines()
@@ -157,7 +156,7 @@ async def test_a_silent_client_is_closed(staged: Stage, topic: str) -> None:
     """A connection without a request for idle_timeout_ms is closed, unless a request is still being answered."""
     silent, waiting = staged.session(), staged.session()
     waiting.send("fetch", 11, **fetch_fields(topic, {0: 0}, wait_ms=3_600_000))
-    await until(lambda: staged.broker.waits == 1)
+    await eventually(lambda: staged.broker.waits == 1)
     staged.clock.seconds = staged.config.idle_timeout_ms / 1000 + 1
     silent.connection._check_deadlines()
     waiting.connection._check_deadlines()
@@ -177,7 +176,7 @@ async def test_produces_wait_for_room(staged: Stage, topic: str) -> None:
     assert not staged.broker.appends
     assert not client.transport.reading
     staged.broker.full.set_result(None)
-    await until(lambda: client.order() == [sent])
+    await eventually(lambda: client.order() == [sent])
     assert client.transport.reading
 
 
@@ -215,7 +214,7 @@ async def test_garbage_ends_its_connection_only(staged: Stage, topic: str, garba
     await turns()
     assert not guilty.lost
     await staged.broker.commit()
-    await until(lambda: guilty.lost)
+    await eventually(lambda: guilty.lost)
     assert guilty.order() == [before]
     staged.broker.held = False
     assert (await other.ask("metadata", 12, **metadata_fields(everything=True))).topics
@@ -231,7 +230,7 @@ async def test_requests_before_garbage_are_answered(staged: Stage, topic: str) -
     await turns()
     assert client.order() == [] and not client.lost
     staged.broker.full.set_result(None)
-    await until(lambda: client.lost)
+    await eventually(lambda: client.lost)
     assert client.order() == [first, first + 1]
 
 
@@ -255,9 +254,9 @@ async def test_acks_0_has_no_answer_and_a_failure_ends_the_connection(staged: St
     client = staged.session()
     client.send("produce", 9, **produce_fields(topic, batch(b"x"), acks=0))
     later = client.send("api_versions", 3, **VERSIONS)
-    await until(lambda: client.order() == [later])
+    await eventually(lambda: client.order() == [later])
     client.send("produce", 9, **produce_fields(topic, b"no batch", acks=0))
-    await until(lambda: client.lost)
+    await eventually(lambda: client.lost)
     assert client.order() == [later]
 
 

@@ -5,14 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from pathlib import Path
 
-from tests.unit.protocols.kafka.kafka_session import (
-    Stage,
-    batch,
-    fetch_fields,
-    produce_fields,
-    stage,
-    until,
-)
+from tests.support.waiting import eventually
+from tests.unit.protocols.kafka.kafka_session import Stage, batch, fetch_fields, produce_fields, stage
 
 from logmq.model import Format
 from logmq.protocols.kafka.api import APIS
@@ -46,7 +40,7 @@ async def test_requests_count_when_they_are_answered(tmp_path: Path) -> None:
         await session.ask("api_versions", 3, client_software_name="x", client_software_version="1")
         staged.broker.held = True
         session.send("produce", 9, **produce_fields("t", batch(b"a")))
-        await until(lambda: staged.broker.appends)
+        await eventually(lambda: staged.broker.appends)
         assert counts(staged) == {"ApiVersions": 1}
         staged.clock.seconds += 0.25
         await staged.broker.commit()

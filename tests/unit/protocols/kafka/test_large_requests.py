@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from bench.waits.kafka_requests import GIVEN, large_request
+from tests.unit.other_task import Other
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.test_turns import Other
 
 from logmq.config import Config
 from logmq.limits import KAFKA_REQUEST_ITEMS_MAX

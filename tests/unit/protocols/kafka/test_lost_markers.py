@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from kio.schema.errors import ErrorCode
-from tests.contract.transactions import data
-from tests.simulation.test_life_after_restore import files_of, put_back
+from tests.simulation.restores import files_of, put_back
 from tests.unit.protocols.kafka.admin_session import admin_session
-from tests.unit.protocols.kafka.test_transactions import (
+from tests.unit.protocols.kafka.lost_markers import lose_marker
+from tests.unit.protocols.kafka.transaction_requests import (
     ORDERS,
     begin,
     commit_offset,
@@ -20,25 +20,6 @@ from tests.unit.protocols.kafka.test_transactions import (
 )
 
 from logmq.model import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from logmq.records import batches
-
-
-async def lose_marker(directory: Path, *, commit: bool) -> None:
-    """Write a transaction and a record after it. Then damage the marker, and lose the checkpoint, which knows it."""
-    async with admin_session(directory) as client:
-        await client.make("orders")
-        producer = await begin(client)
-        await produce(client, producer, "ab")
-    async with admin_session(directory) as client:  # each stop puts a boundary into the index
-        await end(client, producer, commit=commit)
-    async with admin_session(directory) as client:
-        await client.store.append([data("c", partition=ORDERS)])
-    found = bytearray((directory / "orders.log").read_bytes())
-    _, (position, marker), _ = batches.headers(bytes(found))
-    found[position + marker.size - 1] ^= 1
-    (directory / "orders.log").write_bytes(found)
-    (directory / "checkpoint").unlink()
-    (directory / "journal.1").unlink()
 
 
 @pytest.mark.parametrize("commit", [True, False])

@@ -8,7 +8,8 @@ from contextlib import suppress
 
 import pytest
 from kio.schema.errors import ErrorCode
-from tests.unit.protocols.test_text_answers import _subclasses
+from tests.unit.protocols.error_classes import subclasses_of
+from tests.unit.protocols.kafka.admin_session import ALL_VERSIONS
 
 import logmq
 from logmq.errors import LogMQError, UnknownTopic
@@ -18,9 +19,6 @@ from logmq.protocols.kafka.dispatch import handler_of
 from logmq.protocols.kafka.messages import MalformedKafkaRequest, read_request
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 
-ALL_VERSIONS = {
-    api.name: [(api.key, version) for version in range(api.min_version, api.max_version + 1)] for api in APIS.values()
-}
 _ELSEWHERE = (
     "logmq.api.",
     "logmq.embedded.",
@@ -70,7 +68,7 @@ def broker_errors() -> set[type[LogMQError]]:
             importlib.import_module(module.name)
     return {
         each
-        for each in _subclasses(LogMQError)
+        for each in subclasses_of(LogMQError)
         if each.__module__.startswith("logmq.") and not each.__module__.startswith(_ELSEWHERE)
     }
 

@@ -14,17 +14,9 @@ from hypothesis import strategies as st
 from kio.index import load_request_schema
 from kio.serial import entity_reader
 from msgspec.structs import astuple, replace
-from tests.batches import with_producer
-from tests.unit.protocols.kafka.kafka_session import (
-    NOW_MS,
-    Stage,
-    batch,
-    encode_request,
-    fetch_fields,
-    produce_fields,
-    turns,
-    until,
-)
+from tests.support.batches import with_producer
+from tests.support.waiting import eventually, turns
+from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, encode_request, fetch_fields, produce_fields
 
 from logmq.config import DAY, HOUR
 from logmq.model import Format, TopicPartition
@@ -133,7 +125,7 @@ async def test_acks_1_and_all_wait_for_the_commit(staged: Stage, topic: str, ack
     await turns()
     assert client.order() == []
     await staged.broker.commit()
-    await until(lambda: client.order() == [sent])
+    await eventually(lambda: client.order() == [sent])
 
 
 @pytest.mark.parametrize("acks", [2, -2, 32767])
@@ -200,7 +192,7 @@ async def test_a_first_message_makes_its_topic(staged: Stage) -> None:
     """A Produce for a missing topic creates it; two requests on one connection keep their order."""
     client = staged.session()
     ids = [client.send("produce", 9, **produce_fields("new", batch(value))) for value in (b"1", b"2", b"3")]
-    await until(lambda: client.order() == ids)
+    await eventually(lambda: client.order() == ids)
     assert staged.broker.topics.get("new").format is Format.BATCH
     chunk = await staged.broker.read(TopicPartition("new", 0), 0, 1000)
     found = [next(iter(decode(chunk.data[start:], 100))) for start, _ in batches.headers(chunk.data)]
@@ -227,7 +219,7 @@ async def test_large_requests_are_stored_as_they_came(staged: Stage, topic: str,
     sent = encode_request("produce", 9, produce_fields(topic, b"".join(made))) * 2
     for position in range(0, len(sent), piece_size):
         client.connection.data_received(sent[position : position + piece_size])
-    await until(lambda: len(client.order()) == 2)
+    await eventually(lambda: len(client.order()) == 2)
     expected = [struct.pack(">q", 3 * number) + each[8:] for number, each in enumerate(made * 2)]
     chunk = await staged.broker.read(TopicPartition(topic, 0), 0, 1 << 20)
     assert chunk.data == b"".join(expected)

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.kafka.kafka_session import (
     Stage,
     batch,
@@ -15,8 +16,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     metadata_fields,
     produce_fields,
     stage,
-    turns,
-    until,
 )
 
 from logmq.protocols.kafka import connection as module
@@ -143,6 +142,6 @@ async def test_held_up_time_is_counted(made: Stage) -> None:
     session = made.session()
     for _ in range(2):
         await session.ask("produce", VERSION, **PRODUCE)
-    await until(lambda: made.security.quotas.metrics.produce.count == 1)
+    await eventually(lambda: made.security.quotas.metrics.produce.count == 1)
     assert made.security.quotas.metrics.produce.seconds == 1.0
     assert made.security.quotas.metrics.fetch.count == 0

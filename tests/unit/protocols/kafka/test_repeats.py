@@ -6,8 +6,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from tests.batches import with_producer
-from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields, until
+from tests.support.batches import with_producer
+from tests.support.waiting import eventually
+from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields
 
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.kafka.api import APIS
@@ -49,7 +50,7 @@ class Twins:
         self.repeats += context.repeats.append is not None
         theirs = await self._answer(self.client, "t-1", partition, records, acks)
         assert theirs == await self._answer(self.stage.session(), "t-2", partition, records, acks)
-        await until(lambda: self._bounds("t-1") == self._bounds("t-2"))  # with acks=0 the answer does not wait
+        await eventually(lambda: self._bounds("t-1") == self._bounds("t-2"))  # with acks=0 the answer does not wait
 
     def _bounds(self, name: str) -> list[Bounds]:
         return [self.stage.broker.bounds(TopicPartition(name, index)) for index in range(2)]

@@ -14,6 +14,7 @@ from kio.schema.errors import ErrorCode
 from tests.unit.broker.groups.classic.scene import subscription
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import fetch_fields
+from tests.unit.protocols.kafka.rule_fields import NO_FILTER, RULE
 from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.config import Config
@@ -40,24 +41,6 @@ NAMES = {
 GROUP_MEMBER = {"group_id": "billing", "member_id": "m"}
 TOPIC_CONFIG = {"resource_type": 2, "resource_name": "orders"}
 SET = {"name": "retention.ms", "value": "1000"}
-NO_FILTER = {
-    "resource_type_filter": 1,
-    "resource_name_filter": None,
-    "pattern_type_filter": 1,
-    "principal_filter": None,
-    "host_filter": None,
-    "operation": 1,
-    "permission_type": 1,
-}
-RULE = {
-    "resource_type": 2,
-    "resource_name": "orders",
-    "resource_pattern_type": 3,
-    "principal": "User:bob",
-    "host": "*",
-    "operation": 3,
-    "permission_type": 3,
-}
 JOIN = {
     "session_timeout": 10 * SECOND,
     "rebalance_timeout": 60 * SECOND,

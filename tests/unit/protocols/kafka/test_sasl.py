@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 from scramp import ScramClient
-from tests.security import required_security
-from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, produce_fields, stage, until
+from tests.support.security import required_security
+from tests.support.waiting import eventually
+from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, produce_fields, stage
 
 from logmq.limits import LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S
 from logmq.protocols.kafka.sasl import MECHANISMS
@@ -91,7 +92,7 @@ async def test_before_a_login_there_is_apiversions_and_no_more(desk: Desk) -> No
     versions = await client.ask("api_versions", 3, client_software_name="x", client_software_version="1")
     assert {17, 36} <= {api.api_key for api in versions.api_keys}
     client.send("produce", 9, **produce_fields("t", b""))
-    await until(lambda: client.lost or client.transport.is_closing())
+    await eventually(lambda: client.lost or client.transport.is_closing())
     assert client.responses() == []
     assert [topic.name for topic in desk.stage.broker.topics] == ["__consumer_offsets"]
     for api, version, fields in (
@@ -101,7 +102,7 @@ async def test_before_a_login_there_is_apiversions_and_no_more(desk: Desk) -> No
         client = desk.client()
         assert await choose(client) is ErrorCode.none
         client.send(api, version, **fields)
-        await until(lambda client=client: client.lost or client.transport.is_closing())
+        await eventually(lambda client=client: client.lost or client.transport.is_closing())
         assert len(client.responses()) == 0
 
 
@@ -125,21 +126,21 @@ async def test_a_wrong_message_of_plain_gets_one_answer_and_the_end(desk: Desk, 
     answered = await say(client, message)
     assert answered.error_code is ErrorCode.sasl_authentication_failed
     assert answered.error_message == "the user or the password is wrong"
-    await until(lambda: client.lost or client.transport.is_closing())
+    await eventually(lambda: client.lost or client.transport.is_closing())
 
 
 async def test_out_of_order(desk: Desk) -> None:
     """A message without a handshake, a second handshake and an unknown mechanism are errors that end the connection."""
     client = desk.client()
     assert (await say(client, b"\0alice\0correct horse")).error_code is ErrorCode.illegal_sasl_state
-    await until(client.transport.is_closing)
+    await eventually(client.transport.is_closing)
     client = desk.client()
     await choose(client)
     assert await choose(client, "SCRAM-SHA-256") is ErrorCode.illegal_sasl_state
-    await until(client.transport.is_closing)
+    await eventually(client.transport.is_closing)
     client = desk.client()
     assert await choose(client, "GSSAPI") is ErrorCode.unsupported_sasl_mechanism
-    await until(client.transport.is_closing)
+    await eventually(client.transport.is_closing)
 
 
 async def test_who_is_in_stays_who_it_is(desk: Desk) -> None:
@@ -175,7 +176,7 @@ async def test_a_deleted_user_is_out(desk: Desk) -> None:
     await say(client, b"\0alice\0correct horse")
     await desk.security.delete_user("alice")
     client.send("list_groups", 4, states_filter=())
-    await until(client.transport.is_closing)
+    await eventually(client.transport.is_closing)
 
 
 async def test_where_nobody_must_a_client_may(tmp_path: Path) -> None:

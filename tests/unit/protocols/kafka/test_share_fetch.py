@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from kio.schema.errors import ErrorCode
+from tests.support.waiting import eventually, turns
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.kafka_session import (
     Stage,
@@ -20,8 +21,6 @@ from tests.unit.protocols.kafka.kafka_session import (
     fetch_fields,
     framed,
     produce_fields,
-    turns,
-    until,
 )
 from tests.unit.protocols.kafka.share_requests import acquired, share_fields
 
@@ -58,7 +57,7 @@ class Consumer:
 
     async def begin_to_wait(self) -> None:
         self.session.send("share_fetch", 2, **self.fields(**WAITING))
-        await until(lambda: self._member in [one.worker for one in waiters(self._staged)])
+        await eventually(lambda: self._member in [one.worker for one in waiters(self._staged)])
 
     async def answer(self) -> Any:
         return decode_response("share_fetch", 2, await self.session.response()).responses[0].partitions[0]
@@ -132,7 +131,7 @@ async def test_a_job_goes_to_a_consumer_that_is_still_there(staged: Stage) -> No
     await gone.begin_to_wait()
     await alive.begin_to_wait()
     gone.session.transport.lose()
-    await until(lambda: len(waiters(staged)) == 1)
+    await eventually(lambda: len(waiters(staged)) == 1)
     await produce(staged, batch(b"a"))
     assert acquired(await alive.answer()) == "0-0#1"
 
@@ -312,7 +311,7 @@ async def test_a_right_that_is_revoked_during_a_long_poll_yields_no_job(alice: A
     await alice.ask("share_group_heartbeat", member_id="m", **JOINING)
     fields = share_fields("g", "m", 0, topic_id(alice.broker.topics.get("t")), **WAITING)
     waiting = asyncio.ensure_future(alice.ask("share_fetch", **fields))
-    await until(lambda: waiters(alice))
+    await eventually(lambda: waiters(alice))
     await alice.context.security.rules.remove([EVERY_RULE])
     await alice.allow("allow alice read group:g")
     await alice.put("t", 1)

@@ -2,43 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
-from typing import cast
-
 import pytest
-from tests.security import no_security
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields, until
-from tests.unit.protocols.text_session import CONFIG, FakeTransport
+from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields
+from tests.unit.protocols.kafka.text_client import Nc
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.values import TEXT_DECOMPRESSED_SIZE_MAX
 from logmq.model import TopicPartition
-from logmq.protocols.text.connection import TextConnection
 from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, batch_of, decode, encode, varint
 from logmq.storage.engine import Append
 
 T0 = TopicPartition("t", 0)
-
-
-class Nc:
-    """A person with nc."""
-
-    def __init__(self, staged: Stage) -> None:
-        self.connection = TextConnection(
-            cast(BrokerCore, staged.broker), CONFIG, no_security(), loop=asyncio.get_running_loop(), clock=staged.clock
-        )
-        self.transport = FakeTransport(self.connection)
-        self.connection.connection_made(self.transport)
-
-    async def say(self, lines: str, answers: int = 1) -> list[str]:
-        """Send lines, and wait for the same number of lines."""
-        self.connection.data_received(lines.encode())
-        await until(lambda: self.transport.written.count(b"\n") >= answers)
-        heard = self.transport.written.decode().splitlines()
-        self.transport.written.clear()
-        return heard
 
 
 async def put(staged: Stage, data: bytes, count: int) -> None:

@@ -7,10 +7,9 @@ from pathlib import Path
 
 import pytest
 from kio.schema.errors import ErrorCode
+from tests.support.waiting import turns
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
-from tests.unit.protocols.kafka.kafka_session import turns
-from tests.unit.protocols.kafka.test_consumer_group_handlers import beat
-from tests.unit.protocols.kafka.test_group_handlers import commit, join, member
+from tests.unit.protocols.kafka.group_requests import beat, commit, join, member
 
 from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.reports import MemberReport

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
 
-from tests.contract.stores import append
+from tests.contract.stores import Bench, append, lead_all
 from tests.simulation.cluster.machine import CONFIG, make_member
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, LinkPresence, World
+from tests.support.clocks import LoopClock
+from tests.support.waiting import eventually
 
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.storage.cluster.formats import BROKERS, LANE_COUNT
@@ -18,6 +19,7 @@ from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.placement import place
+from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Appended, Node
 
@@ -83,21 +85,20 @@ async def brokers(*names: str, world: World | None = None) -> AsyncIterator[list
             one.crash()
 
 
-async def until(condition: Callable[[], bool], pause_s: float = 0.001) -> None:
-    """Wait, in virtual time, until a condition holds."""
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - there is no event for whatever a test waits for
-            await asyncio.sleep(pause_s)
-
-
 async def settled(*running: Broker) -> None:
     """Wait until each lane is led by the broker that placement names, and by no other."""
     names = tuple(sorted(one.name for one in running))
     wanted = {name: {lane for lane in range(LANE_COUNT) if place(lane, names) == name} for name in names}
-    await until(lambda: all(one.lanes == wanted[one.name] for one in running), 0.05)
+    await eventually(lambda: all(one.lanes == wanted[one.name] for one in running), 0.05)
 
 
 def leader_of(partition: TopicPartition, running: list[Broker]) -> Broker:
     """The broker that leads a partition."""
     (found,) = [one for one in running if one.member.store.leads(partition)]
     return found
+
+
+async def opened(world: World, bench: Bench, incarnation: str = "a") -> ClusterStore:
+    link = Link(world, Random(1), Faults(delay_max_s=0))
+    presence = await link.announce(BROKERS + incarnation, b"", 1e9)
+    return await lead_all(link, LinkObjects(link), incarnation, presence, bench)

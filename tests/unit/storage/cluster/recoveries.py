@@ -7,8 +7,8 @@ from dataclasses import replace
 from random import Random
 
 from tests.simulation.cluster.machine import CONFIG
-from tests.simulation.cluster.virtual_time import LoopClock
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.clocks import LoopClock
 from tests.unit.storage.cluster.brokers import Broker
 
 from logmq.config import Config

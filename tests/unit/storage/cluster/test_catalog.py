@@ -11,7 +11,8 @@ import pytest
 from tests.simulation.cluster.machine import CONFIG
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
-from tests.unit.storage.cluster.brokers import brokers, until
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.brokers import brokers
 from tests.unit.storage.cluster.recoveries import (
     T,
     clock,
@@ -78,7 +79,7 @@ def test_a_change_during_an_outage_of_the_store_takes_effect_but_is_not_confirme
             await a.member.meta.change_entries("user", {"ada": None})
         assert await a.member.meta.entries("user") == {}
         a.link.is_store_cut_off = False
-        await until(lambda: "entries/user/ada" not in saved(a.world), 0.5)
+        await eventually(lambda: "entries/user/ada" not in saved(a.world), 0.5)
 
     run(scenario())
 

@@ -7,13 +7,12 @@ import asyncio
 import pytest
 from tests.contract.stores import append
 from tests.simulation.cluster.virtual_time import run
-from tests.simulation.cluster.world import LinkObjects, World
-from tests.unit.storage.cluster.brokers import Broker, until
+from tests.simulation.cluster.world import World
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.backups import back_up, restored
 from tests.unit.storage.cluster.recoveries import (
     T,
-    clock,
     empty_etcd,
-    link_to,
     read,
     recover,
     serve,
@@ -21,23 +20,9 @@ from tests.unit.storage.cluster.recoveries import (
 )
 
 from logmq.errors import StartupError
-from logmq.storage.cluster import backup
 from logmq.storage.cluster.catalog import CATALOG
 from logmq.storage.cluster.formats import CHECKPOINTS, WAL
 from logmq.storage.cluster.identity import ForeignObjects
-
-
-async def back_up(world: World, target: World, delay_s: float = 0.0) -> backup.BackedUp:
-    link = link_to(world)
-    link.faults.store_delay_s = delay_s
-    return await backup.back_up(link, LinkObjects(link), LinkObjects(link_to(target)), ("from", "to"), clock())
-
-
-async def restored(target: World) -> Broker:
-    """A broker on a copy of the backup."""
-    copy = World(identity="1" * 16, objects=dict(target.objects), written=dict(target.written))
-    assert "a backup" in (await recover(copy)).loss
-    return await serve(copy, "restored")
 
 
 def test_a_slow_backup_is_consistent_while_a_broker_writes_and_collects() -> None:
@@ -81,7 +66,7 @@ def test_a_later_backup_copies_what_is_new_and_deletes_what_is_gone() -> None:
         await a.member.meta.finish_drop("t")
         await a.member.store.maintenance.checkpoint()
         interrupted = asyncio.ensure_future(back_up(a.world, target))
-        await until(lambda: bool(target.names(CHECKPOINTS, late=False)))
+        await eventually(lambda: bool(target.names(CHECKPOINTS, late=False)))
         interrupted.cancel()
         assert await read(await restored(target), T[0]) == ["old", "new"]
 

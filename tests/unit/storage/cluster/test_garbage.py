@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects
-from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settled, until
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settled
 
 from logmq.model import TopicPartition
 from logmq.storage.cluster.formats import CHECKPOINTS, PACKS, SEGMENTS, WAL, lane_of
@@ -103,7 +104,7 @@ def test_a_checkpoint_from_before_a_lane_was_away_says_nothing_of_it() -> None:
             lane = lane_of(a.member.store.partitions.find(partition).log_id)
             b.member._giving = True  # it would give the lane back at once
             assert await a.member.store.give([lane], "b", b.presence.revision)
-            await until(lambda: b.member.store.leads(partition))
+            await eventually(lambda: b.member.store.leads(partition))
             appended = await b.put(partition, b"kept")
             b.member._giving = False
             await settled(a, b)
@@ -204,7 +205,7 @@ def test_a_lane_that_is_away_during_a_checkpoint_keeps_its_objects(monkeypatch: 
             partition = next(one for one in T if store.leads(one))
             lane = lane_of(store.partitions.find(partition).log_id)
             assert await store.give([lane], "b", b.presence.revision)
-            await until(lambda: lane in b.lanes)
+            await eventually(lambda: lane in b.lanes)
             await settled(a, b)
             released.set()
             await checkpointing

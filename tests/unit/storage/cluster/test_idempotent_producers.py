@@ -7,8 +7,9 @@ from collections import deque
 from random import Random
 
 from tests.contract.stores import Bench, append, lead_all
-from tests.simulation.cluster.virtual_time import LoopClock, run
+from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.clocks import LoopClock
 
 from logmq.config import Config
 from logmq.storage.cluster.formats import BROKERS, WAL

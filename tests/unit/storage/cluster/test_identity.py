@@ -5,9 +5,10 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from tests.contract.stores import Bench, MovedClock, append, lead_all
+from tests.contract.stores import Bench, append, lead_all
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.clocks import MovedClock
 
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.identity import ForeignObjects, check, claim

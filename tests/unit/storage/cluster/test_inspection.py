@@ -5,31 +5,20 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from tests.contract.stores import Bench, append
+from tests.contract.stores import Bench
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
-from tests.unit.storage.cluster.test_segments import opened
+from tests.unit.storage.cluster.brokers import opened
+from tests.unit.storage.cluster.filled_cluster import fill, prepared
 
-from logmq.storage.cluster.formats import CHECKPOINTS, COUNTERS
-from logmq.storage.cluster.identity import ForeignObjects, claim
+from logmq.storage.cluster.formats import CHECKPOINTS
+from logmq.storage.cluster.identity import ForeignObjects
 from logmq.storage.cluster.inspection import _garbage
-from logmq.storage.cluster.store import ClusterStore
 
 
 async def looked(world: World) -> list[str] | None:
     link = Link(world, Random(2), Faults(delay_max_s=0))
     return await _garbage(link, LinkObjects(link))
-
-
-async def prepared(world: World) -> None:
-    link = Link(world, Random(3), Faults(delay_max_s=0))
-    await link.commit({}, {COUNTERS: b'{"cluster_id": "c"}'})
-    await claim(link, LinkObjects(link))
-
-
-async def fill(store: ClusterStore, bench: Bench, count: int) -> None:
-    for number in range(count):
-        await store.append([append(bench.specs[number % len(bench.specs)].partition, b"%d" % number * 100)])
 
 
 def gone(world: World, incarnation: str) -> None:

@@ -8,7 +8,8 @@ import pytest
 from tests.contract.stores import append
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
-from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settled, until
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settled
 
 from logmq.errors import InvalidSetting, NotLeader, PartitionUnreadable, UnknownTopic
 from logmq.model import Format, TopicPartition
@@ -147,9 +148,9 @@ def test_a_pause_is_short() -> None:
 
             async def watch(partition: TopicPartition) -> None:
                 await a.put(partition, b"x")
-                await until(lambda: not a.member.store.leads(partition))
+                await eventually(lambda: not a.member.store.leads(partition))
                 began = loop.time()
-                await until(lambda: b.member.store.leads(partition))
+                await eventually(lambda: b.member.store.leads(partition))
                 pauses.append(loop.time() - began)
 
             watching = [asyncio.ensure_future(watch(partition)) for partition in T]
@@ -338,9 +339,9 @@ def test_a_drop_that_waits_for_an_unreadable_lane_keeps_no_broker_from_starting(
             del a.world.values["changes/a"]  # there is nothing else for the next one to wait for
             async with asyncio.timeout(30):
                 b = await Broker(a.world, "b").start()
-            await until(lambda: b.lanes == set(range(LANE_COUNT)) - {lane}, 0.05)
+            await eventually(lambda: b.lanes == set(range(LANE_COUNT)) - {lane}, 0.05)
             a.world.objects[name] = lost
-            await until(lambda: "topics/t" not in a.world.values, 0.05)
+            await eventually(lambda: "topics/t" not in a.world.values, 0.05)
             b.crash()
 
     run(lose())
@@ -415,14 +416,14 @@ def test_brokers_of_an_earlier_version_get_nothing_that_they_cannot_read() -> No
             compactions = [broker.member.store.compaction for broker in (one, other)]
             assert all(compaction.is_allowed for compaction in compactions)
             presence = await one.link.announce(BROKERS + "earlier", earlier, 1e9)
-            await until(lambda: not any(compaction.is_allowed for compaction in compactions))
+            await eventually(lambda: not any(compaction.is_allowed for compaction in compactions))
             await one.member.meta.create_topic("t", Format.PLAIN, 1, {"cleanup.policy": "compact"})
             with pytest.raises(InvalidSetting, match="once all brokers"):
                 await one.member.meta.alter_topic("t", {"cleanup.policy": ""})
             with pytest.raises(InvalidSetting, match="once all brokers"):
                 await one.member.meta.create_topic("u", Format.PLAIN, 1, {"cleanup.policy": ""})
             await presence.withdraw()
-            await until(lambda: all(compaction.is_allowed for compaction in compactions))
+            await eventually(lambda: all(compaction.is_allowed for compaction in compactions))
             await one.member.meta.alter_topic("t", {"cleanup.policy": ""})
 
     run(live())

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from random import Random
 
 import pytest
-from tests.contract.stores import MovedClock
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, World
+from tests.support.clocks import MovedClock
 
 from logmq.config import Config
 from logmq.errors import TopicExists, Unavailable, UnknownTopic

@@ -8,7 +8,7 @@ import pytest
 from tests.contract.stores import Bench, append
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
-from tests.unit.storage.cluster.test_segments import opened
+from tests.unit.storage.cluster.brokers import opened
 
 from logmq.errors import Damaged
 from logmq.storage.cluster.formats import LANES, WAL, decode_head

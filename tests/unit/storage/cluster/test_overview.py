@@ -8,8 +8,8 @@ from random import Random
 from tests.contract.stores import Bench
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
-from tests.unit.storage.cluster.test_inspection import fill, prepared
-from tests.unit.storage.cluster.test_segments import opened
+from tests.unit.storage.cluster.brokers import opened
+from tests.unit.storage.cluster.filled_cluster import fill, prepared
 
 from logmq.storage.cluster.formats import BROKERS, DRAINS, Head, decode_head, encode_head, head_key
 from logmq.storage.cluster.overview import overview, with_contents

@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-from random import Random
-
 import pytest
-from tests.contract.stores import Bench, append, lead_all
+from tests.contract.stores import Bench, append
 from tests.simulation.cluster.virtual_time import run
-from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.simulation.cluster.world import World
+from tests.unit.storage.cluster.brokers import opened
 
 from logmq.config import DAY, HOUR
 from logmq.limits import KIB, MIB
 from logmq.model import Format
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.cluster import segments
-from logmq.storage.cluster.formats import BROKERS, PACKS, SEGMENTS, WAL
-from logmq.storage.cluster.store import ClusterStore
+from logmq.storage.cluster.formats import PACKS, SEGMENTS, WAL
 from logmq.storage.engine import Append, Appended
-
-
-async def opened(world: World, bench: Bench, incarnation: str = "a") -> ClusterStore:
-    link = Link(world, Random(1), Faults(delay_max_s=0))
-    presence = await link.announce(BROKERS + incarnation, b"", 1e9)
-    return await lead_all(link, LinkObjects(link), incarnation, presence, bench)
 
 
 def kinds(world: World) -> list[str]:

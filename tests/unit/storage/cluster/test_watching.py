@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Link
-from tests.unit.storage.cluster.brokers import brokers, until
+from tests.support.waiting import eventually
+from tests.unit.storage.cluster.brokers import brokers
 
 from logmq.storage.cluster.member import LOOK_INTERVAL_S
 from logmq.storage.cluster.services.services import ServiceTimeout
@@ -22,7 +23,7 @@ async def delays_of_new_topics() -> list[float]:
             await asyncio.sleep(0.13)
             await creator.create(f"t{count}")
             created = loop.time()
-            await until(lambda count=count: len(other.member.meta.specs()) == count)
+            await eventually(lambda count=count: len(other.member.meta.specs()) == count)
             delays.append(loop.time() - created)
     return delays
 
@@ -52,7 +53,7 @@ def test_a_broker_that_leaves_is_missed_without_waiting_for_a_poll() -> None:
             leaving.crash()
             await leaving.presence.withdraw()
             left = loop.time()
-            await until(lambda: len(staying.member.membership.nodes()) == 1)
+            await eventually(lambda: len(staying.member.membership.nodes()) == 1)
             return loop.time() - left
 
     assert max(run(delay(pause_s)) for pause_s in (1.0, 1.2, 1.4)) < LOOK_INTERVAL_S / 10

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 import pytest
-from tests.batches import in_transaction
 from tests.contract.stores import Bench, SimulatedBackend
 from tests.contract.transactions import marker
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
 from tests.simulation.seeds import more_at_length
+from tests.support.batches import in_transaction
 from tests.unit.storage.cluster import test_compaction as cluster
 from tests.unit.storage.local.compaction.compacted_log import T0, Writer, batch_of, compact, compacted_bench
 

@@ -13,8 +13,8 @@ from random import Random
 import pytest
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.machine import LIMITS, Machine
-from tests.simulation.stepping_clock import SteppingClock
 from tests.simulation.workload import make_append, make_spec
+from tests.support.clocks import SteppingClock
 
 from logmq.model import TopicPartition
 from logmq.storage.calls import AppendCall

@@ -10,7 +10,7 @@ from itertools import count, takewhile
 from pathlib import Path
 
 import pytest
-from tests.interruptions import interrupted
+from tests.support.interruptions import interrupted
 
 from logmq.storage import system
 from logmq.storage.local.descriptors import Descriptors

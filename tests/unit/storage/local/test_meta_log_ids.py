@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.unit.protocols.kafka.admin_session import StillClock
+from tests.support.clocks import MovedClock
 
 from logmq.config import Config
 from logmq.model import Format
@@ -15,7 +15,7 @@ from logmq.storage.local.meta import SqliteMeta
 
 @pytest.fixture
 async def meta(tmp_path: Path) -> AsyncIterator[SqliteMeta]:
-    meta = SqliteMeta(tmp_path, Config(), StillClock(0))
+    meta = SqliteMeta(tmp_path, Config(), MovedClock(0))
     yield meta
     await meta.close()
 
@@ -40,11 +40,11 @@ async def test_ids_are_raised_after_other_topics(meta: SqliteMeta) -> None:
 
 async def test_ids_are_never_lowered(tmp_path: Path) -> None:
     """Not by a lower bound, and not by a restart without any topic."""
-    before = SqliteMeta(tmp_path, Config(), StillClock(0))
+    before = SqliteMeta(tmp_path, Config(), MovedClock(0))
     await before.raise_log_ids(1000)
     await before.raise_log_ids(7)
     await before.close()
-    after = SqliteMeta(tmp_path, Config(), StillClock(0))
+    after = SqliteMeta(tmp_path, Config(), MovedClock(0))
     assert await ids_of_new_topic(after, "a") == (1001, 1002)
     await after.close()
 
@@ -54,7 +54,7 @@ async def test_a_lost_database_gives_out_no_id_of_its_predecessor(tmp_path: Path
     given = []
     for now_ms in (1_800_000_000_000, 1_800_000_000_001):
         (directory := tmp_path / str(now_ms)).mkdir()
-        meta = SqliteMeta(directory, Config(), StillClock(now_ms))
+        meta = SqliteMeta(directory, Config(), MovedClock(now_ms))
         given += await ids_of_new_topic(meta, "a")
         await meta.close()
     assert given == sorted(set(given))

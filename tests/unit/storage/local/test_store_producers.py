@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.batches import with_producer
 from tests.contract.stores import Bench, SimulatedBackend
+from tests.support.batches import with_producer
 
 from logmq.config import DAY
 from logmq.errors import Throttled

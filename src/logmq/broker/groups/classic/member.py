@@ -11,7 +11,6 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from logmq.broker.groups.caller import Caller as Caller  # noqa: PLC0414
 from logmq.broker.groups.refusal import GroupRefusal
 
 NO_GENERATION = -1

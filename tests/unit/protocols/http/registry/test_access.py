@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.unit.protocols.http import test_rights
 from tests.unit.protocols.http.registry.stage import Api, holding, opened, record, without_worker_processes
-from tests.unit.protocols.http.test_rights import Site
+from tests.unit.protocols.http.secured_site import Site
 
 from logmq.protocols.http.registry.routes import ROUTES
 

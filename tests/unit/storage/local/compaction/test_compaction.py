@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from tests.batches import with_producer
 from tests.contract.stores import LocalBackend, SimulatedBackend
-from tests.interruptions import interrupted
+from tests.support.batches import with_producer
+from tests.support.interruptions import interrupted
 from tests.unit.storage.local.compaction.compacted_log import T0, Writer, batch_of, compact, compacted_bench, records_in
 
 from logmq.config import DAY

@@ -1,0 +1,32 @@
+"""What a broker process reports about its backup."""
+
+import json
+import time
+from urllib.request import urlopen
+
+from tests.integration.broker import BrokerProcess
+
+from logmq import Broker
+
+QUICK = "--backup-interval-ms=20"
+
+
+def backup_of(broker: BrokerProcess) -> dict:
+    with urlopen(f"http://127.0.0.1:{broker.port}/backup") as response:
+        return json.load(response)
+
+
+def wait_until(broker: BrokerProcess, state: str = "ok") -> dict:
+    """Wait for a state of the backup; for `ok`, until it has everything that was stored before this call."""
+    began = time.monotonic()
+    while (waited_s := time.monotonic() - began) < 60:
+        found = backup_of(broker)
+        if found["state"] == state and (state != "ok" or found["lag_s"] <= waited_s):
+            return found
+        time.sleep(0.02)
+    raise AssertionError(found)
+
+
+def values(path, topic: str) -> list[str]:
+    with Broker(path) as log:
+        return [message.value for message in log.topic(topic, type=str).read()]

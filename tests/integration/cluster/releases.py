@@ -1,0 +1,28 @@
+"""The sources of earlier releases."""
+
+from __future__ import annotations
+
+import subprocess
+import tarfile
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+EARLIER = [
+    "15bfd6aaf2b302c924f141a42bec4e6d3a1dc328",
+    "8f6648a5aecf17324167840b1e656aca7d52fb0b",
+    "7669927c796e9ce49b38ba9f61548d77d840b2ba",
+    "a832b4db0fe40facae1d6c73dd3f9417c937cef1",
+]
+"""The commits whose brokers are replaced: one for each earlier version of the stored formats."""
+
+
+@pytest.fixture(params=EARLIER, ids=lambda commit: commit[:8])
+def earlier(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
+    """The variables that make a broker one of the earlier version."""
+    command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{request.param}:src"]
+    archive = subprocess.run(command, capture_output=True, check=True).stdout
+    with tarfile.open(fileobj=BytesIO(archive)) as sources:
+        sources.extractall(tmp_path / "earlier", filter="data")
+    return {"PYTHONPATH": str(tmp_path / "earlier")}

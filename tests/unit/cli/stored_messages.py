@@ -1,0 +1,19 @@
+"""A broker with messages for `logmq consume`."""
+
+from __future__ import annotations
+
+import httpx
+import pytest
+
+from logmq.testing import Broker
+
+
+@pytest.fixture(autouse=True)
+def server(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commands use the shared broker."""
+    monkeypatch.setenv("LOGMQ_SERVER", logmq_broker.address)
+
+
+def store(broker: Broker, topic: str, count: int, value: str = "x", partition: int = 0) -> None:
+    records = [{"value": value, "partition": partition}] * count
+    httpx.post(f"http://{broker.address}/topics/{topic}/records", json={"records": records}).raise_for_status()

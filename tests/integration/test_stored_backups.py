@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.integration import stored_queue
+from tests.integration.archives import unpack
 from tests.integration.broker import BrokerProcess, logmq
-from tests.integration.unpacking import unpack
 
 from logmq.storage.local import checkpoint
 

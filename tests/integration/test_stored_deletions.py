@@ -8,9 +8,9 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
+from tests.integration.archives import unpack
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.processes import Etcd
-from tests.integration.unpacking import unpack
 from tests.support.ports import free_ports
 from tests.support.waiting import until
 

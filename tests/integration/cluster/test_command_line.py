@@ -84,6 +84,7 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
     )
     left = tmp_path / "objects" / "wal" / "000000000000-dead" / "000000000001"
     printed = ""
+    deadline = time.monotonic() + 60
     while "1 unreferenced objects, deleted" not in printed:
         assert time.monotonic() < deadline, "the brokers collect as well, but only until nothing changes any more"
         with suppress(FileNotFoundError):  # they remove the directory with its last object

@@ -5,7 +5,7 @@ from tests.contract.stores import Bench
 from tests.unit.broker.groups.classic.scene import request
 from tests.unit.broker.groups.coordinators import NOBODY, ORDERS, classic, coordinating
 
-from logmq.broker.groups.classic.member import Caller
+from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.entries import StoredOffset
 from logmq.config.quantities import DAY
 from logmq.protocols.kafka.offsets_topic import encode_lines

@@ -46,6 +46,7 @@ nav:
       - Settings: docs/reference/settings.md
       - Limits: docs/reference/limits.md
       - Queues: docs/reference/queues.md
+      - Celery: docs/reference/celery.md
       - Schema registry API: docs/reference/schema-registry.md
       - Schema compatibility: docs/reference/schema-compatibility.md
       - Metrics: docs/reference/metrics.md

@@ -1,6 +1,6 @@
 """The files of a data directory as anybody can read them: frames of a 4-byte big-endian length and the payload.
 
-Written against the specification and not with `logmq.records`, so that a mistake there is seen here.
+Written against docs/reference/formats.md and not with `logmq.records`, so that a mistake there is seen here.
 """
 
 from __future__ import annotations

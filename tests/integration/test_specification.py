@@ -1,4 +1,4 @@
-"""The specification's contract, sentence by sentence and byte for byte, with a real broker process."""
+"""The basic contract of the text protocol and of plain logs, byte for byte, with a real broker process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def nc(port: int, text: bytes) -> bytes:
 # -- one client ------------------------------------------------------------------------------------------------------
 
 
-def test_the_example_of_the_specification(client: LineClient, topic: bytes) -> None:
+def test_the_basic_example(client: LineClient, topic: bytes) -> None:
     """PRODUCE item-1 is answered with its offset, CONSUME with that offset, the length and the payload, then EOF."""
     assert client.ask(b"PRODUCE %b item-1" % topic) == b"OK 0"
     assert client.ask(b"CONSUME %b 0" % topic) == b"MESSAGE 0 6 item-1"

@@ -126,7 +126,7 @@ def test_text_client_reads_records_produced_over_http(broker: BrokerProcess, htt
 
 
 def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str) -> None:
-    """Values are stored as frames, in exactly the format of the specification."""
+    """Values are stored as frames, in exactly the documented format."""
     broker.ask(b"PRODUCE %s from-nc" % name.encode())
     assert produce(http, name, {"value": "one"}, {"value": in_base64(b"\x00\n")}) == [11, 18]
     http.post(f"/topics/{name}/records", content=b"raw", headers={"content-type": "text/plain"})

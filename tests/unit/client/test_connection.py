@@ -31,7 +31,7 @@ from logmq.errors import InvalidTopicName
 
 
 async def test_a_message_comes_back_from_its_offset() -> None:
-    """The specification's example: PRODUCE item-1 is stored at 0 and read from there; beyond the end is None."""
+    """PRODUCE item-1 is stored at 0 and read from there; beyond the end is None."""
     async with running() as broker, connect(broker.address) as c:
         assert await c.produce("t", b"item-1") == 0
         assert await c.produce("t", b"item-2") == 10

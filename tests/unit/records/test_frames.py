@@ -1,4 +1,4 @@
-"""Frames: the specification's own example, and each function against one that takes frames one by one."""
+"""Frames: the README's example, and each function against one that takes frames one by one."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def walk_one_by_one(data: bytes, position: int) -> tuple[list[int], int]:
 
 
 def test_the_frame_of_hello_world() -> None:
-    """The specification's example: `00 00 00 0B`, then the message."""
+    """The README's example: `00 00 00 0B`, then the message."""
     data, starts = frames.encode([b"hello-world"])
     assert data == bytes.fromhex("00 00 00 0B") + b"hello-world"
     assert list(starts) == [0]

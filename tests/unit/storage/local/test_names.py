@@ -29,7 +29,7 @@ bases = st.integers(0, 10**20 - 1)
 
 
 def test_the_first_segment_of_partition_0_is_named_after_the_topic() -> None:
-    """The specification's `data/<topic>.log`."""
+    """It is `data/<topic>.log`."""
     assert log_name(TopicPartition("orders", 0), 0) == "orders.log"
 
 

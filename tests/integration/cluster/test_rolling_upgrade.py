@@ -55,8 +55,9 @@ def test_brokers_are_replaced_one_after_the_other(etcd: Etcd, tmp_path: Path, ea
         assert commits.errors == [] and commits.acknowledged > 50
         for writer in writers:
             writer.audit(brokers.running[brokers.ports[0]])
-        with pytest.raises(AssertionError, match="format 3"):  # the earlier version can no longer join
-            brokers.start(variables=earlier)
+        flags = [f"--cluster={brokers.cluster}", f"--objects={brokers.objects}", "--port=0"]
+        code, words = run([sys.executable, "-m", "logmq", "serve", *flags], variables=earlier)
+        assert code != 0 and "format 3" in words, "the earlier version can no longer join"
 
 
 def assert_status_is_told(brokers: Brokers, earlier: dict[str, str]) -> None:

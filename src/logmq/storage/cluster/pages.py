@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from logmq.errors import LogMQError
 from logmq.limits import CLUSTER_PAGE_CACHE_ENTRIES
+from logmq.pacing import Backoff
 from logmq.storage.cluster.formats import DateChange, Entry, Extent, MalformedObject, Page, decode_page
 from logmq.storage.cluster.lane import LaneLog, redated
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
@@ -58,7 +59,7 @@ class Pages:
         return task
 
     async def _fetch(self, page: Page) -> Sequence[Entry] | None:
-        pause_s = RETRY_S
+        backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while True:
             try:
                 entries = decode_page(await self._objects.get(page.object, 0, page.object_size), page)
@@ -67,8 +68,7 @@ class Pages:
             except ServiceTimeout:
                 if self.failure is not None:
                     raise self.failure from None
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RETRY_MAX_S)
+                await asyncio.sleep(backoff.next_pause_s())
             else:
                 self.keep(page.object, entries)
                 return entries

@@ -12,6 +12,7 @@ from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD, COLD_READS_AT
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
 from logmq.model import TopicPartition
+from logmq.pacing import Backoff
 from logmq.storage.cluster.buffers import Buffers
 from logmq.storage.cluster.cache import CachedExtent
 from logmq.storage.cluster.formats import Extent, lane_of
@@ -222,7 +223,7 @@ class ExtentReader:
                 raise ObjectMissing(extent.object)
             return None
         self._metrics.cold_reads += 1
-        pause_s = RETRY_S
+        backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while True:
             try:
                 data = await self._objects.get(extent.object, extent.position, extent.size)
@@ -233,8 +234,7 @@ class ExtentReader:
                 _log.warning(
                     "reading an object failed; retrying", extra={"object": extent.object, "reason": str(error)}
                 )
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RETRY_MAX_S)
+                await asyncio.sleep(backoff.next_pause_s())
 
     def _chunk(self, spec: LogSpec, log: LaneLog, offset: int, size_max: int, held: Sequence[CachedExtent]) -> Chunk:
         """About `size_max` bytes of whole records, from the first one at or after `offset`."""

@@ -53,7 +53,7 @@ test-alone: $(VENV)/.installed-dev
 test-slow: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra $(PYTEST_ARGS)
 test-previous: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.compatibility.previous_release $(RELEASE)
+	$(BIN)/python -m tests.compatibility.previous_release $(if $(RELEASE),--commit $(RELEASE))
 test-lowest: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.versions lowest
 test-newest: $(VENV)/.installed-dev

@@ -1,6 +1,6 @@
 """Runs an earlier release's own tests of the Python API, the command line and HTTP against today's code.
 
-    python -m tests.compatibility.previous_release [COMMIT] [-- PYTEST_ARGUMENTS]
+    python -m tests.compatibility.previous_release [--commit COMMIT] [-- PYTEST_ARGUMENTS]
 
 The default is the commit that the top section of CHANGELOG.md is named after. A test may fail only if
 `differences.toml` gives the reason.
@@ -62,7 +62,7 @@ def allow_known_differences(commit: str, directory: Path) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("commit", nargs="?", default=previous_commit())
+    parser.add_argument("--commit", default=previous_commit())
     parser.add_argument("pytest_arguments", nargs="*")
     arguments = parser.parse_args()
     if reason := why_missing("git-history"):

@@ -1,40 +1,10 @@
-"""Background tasks that end together, waiting for state that they change, and why they were cancelled."""
+"""Waiting for state that other tasks change, and finding out why a task was cancelled."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable, Coroutine
-from typing import Any
-
-
-class Tasks:
-    """Keeps running tasks, which the event loop would otherwise let be collected."""
-
-    def __init__(self) -> None:
-        self._running: set[asyncio.Task[Any]] = set()
-
-    def __bool__(self) -> bool:
-        return bool(self._running)
-
-    def start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Run `work` in the background."""
-        task = asyncio.create_task(work)
-        self._running.add(task)
-        task.add_done_callback(self._running.discard)
-        return task
-
-    async def wait(self) -> None:
-        """Wait for the tasks that run now."""
-        if self._running:
-            await asyncio.wait(self._running)
-
-    async def cancel(self) -> None:
-        """Cancel all tasks, and wait until they have ended."""
-        while self._running:
-            for task in self._running:
-                task.cancel()
-            await self.wait()
+from collections.abc import Callable
 
 
 class Changes:

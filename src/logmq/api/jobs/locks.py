@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import is_transient
-from logmq.api.tasks import Tasks
+from logmq.background import Tasks
 from logmq.client.errors import refusal_of
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX

@@ -14,7 +14,8 @@ from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_transient
-from logmq.api.tasks import Changes, Tasks
+from logmq.api.tasks import Changes
+from logmq.background import Tasks
 from logmq.client.errors import TimedOut
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.log_relay import logger

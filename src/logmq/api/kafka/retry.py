@@ -13,6 +13,7 @@ from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, T
 from logmq.client.tls import TlsFileUnusable
 from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.log_relay import logger
+from logmq.pacing import Backoff
 
 T = TypeVar("T")
 
@@ -71,7 +72,7 @@ class Retry:
         """Reset the deadline and the back-off, after an attempt has succeeded."""
         self.began_s = self._loop.time()
         self.error: LogMQError | None = None
-        self._pause_s = _FIRST_PAUSE_S
+        self._backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_MAX_S)
         self._has_warned = False
 
     @property
@@ -102,8 +103,7 @@ class Retry:
         if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True
             _log.warning("cannot %s yet, retrying: %s", self._action, _with_hint(error))
-        pause_s = self._pause_s
-        self._pause_s = min(2 * self._pause_s, _PAUSE_MAX_S)
+        pause_s = self._backoff.next_pause_s()
         return pause_s * Random().uniform(0.5, 1.0)  # not the module's generator, which the program may have seeded
 
     async def pause(self, error: LogMQError) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from logmq.api.tasks import Tasks
+from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.clock import monotonic
 from logmq.errors import LogMQError

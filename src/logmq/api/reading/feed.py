@@ -25,7 +25,8 @@ from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import FETCH, Code, check
 from logmq.api.kafka.retry import Retry
 from logmq.api.record import Record
-from logmq.api.tasks import Changes, Tasks
+from logmq.api.tasks import Changes
+from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.records import offset_at

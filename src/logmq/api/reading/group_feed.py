@@ -16,7 +16,8 @@ from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.kafka.retry import Retry
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
-from logmq.api.tasks import Changes, Tasks
+from logmq.api.tasks import Changes
+from logmq.background import Tasks
 from logmq.client.errors import PartitionLost
 from logmq.errors import LogMQError
 from logmq.log_relay import logger

@@ -34,7 +34,7 @@ from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_do
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
-from logmq.api.tasks import Tasks
+from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
 from logmq.clock import monotonic

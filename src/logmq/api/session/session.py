@@ -20,8 +20,9 @@ from logmq.api.sending.direct import DirectSender
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.api.sending.transactions import TransactionRunner
-from logmq.api.tasks import Tasks, watch_for_ctrl_c
+from logmq.api.tasks import watch_for_ctrl_c
 from logmq.arguments import checked
+from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
 

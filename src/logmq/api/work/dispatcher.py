@@ -138,8 +138,8 @@ class Dispatcher:
             return 0
         options = self._options
         count = options.concurrency - len(self._running)
-        # Abandoned calls give up their slots, but only `concurrency` of them, so that they cannot pile up.
-        count = min(count, 2 * options.concurrency - self.call_count)
+        if self._abandoned:  # they give up their slots, but only `concurrency` of them, so that they cannot pile up
+            count = min(count, 2 * options.concurrency - self.call_count)
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         return count - self._polled_count
@@ -191,7 +191,8 @@ class Dispatcher:
         if self.is_stopping():  # `stop_soon` gives the stock back
             self._may_end.notify()
             return
-        while (hold := self._worker.state.next_in_stock()) is not None:
+        state = self._worker.state
+        while state.stock and (hold := state.next_in_stock()) is not None:
             self._start(hold)
         if self._is_poll_due():
             self._may_poll.notify()
@@ -208,7 +209,8 @@ class Dispatcher:
 
     def start_time_limit(self, hold: Hold) -> None:
         """Count a job's time from now. The executor chooses the moment, so that its preparations need not count."""
-        self._set_timer(hold, self._options.time_limit_s, self._time_out)
+        if self._options.time_limit_s != inf:
+            self._set_timer(hold, self._options.time_limit_s, self._time_out)
 
     def _set_timer(self, hold: Hold, delay_s: float, on_expiry: Callable[[Hold], None]) -> None:
         if delay_s == inf or hold not in self._running:

@@ -19,10 +19,10 @@ from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.async_client import AsyncClient, AsyncTopic
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.state import Hold
-from logmq.api.tasks import Tasks
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, work_options
 from logmq.api.work.tasks import task_handle
+from logmq.background import Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
 from logmq.cli.job_command import JobCommand, Result, environment_of

@@ -29,7 +29,7 @@ class NoListing(ClientError):
     """The port does not serve HTTP. The text protocol lists only names."""
 
     def __init__(self) -> None:
-        super().__init__("this port does not serve HTTP, which is needed for sizes, rates and lag")
+        super().__init__("this port does not serve HTTP, which this request needs; use the broker's main port")
 
 
 @contextmanager

@@ -138,9 +138,11 @@ def test_without_a_terminal_it_prints_once(
 
 
 def test_text_only_port_is_explained(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
-    """The error says that HTTP is needed."""
+    """The error says that HTTP is needed, in words that suit every command."""
     assert logmq("top", "--server", broker.address) == 1
-    assert capsys.readouterr().err.startswith("logmq: this port does not serve HTTP")
+    error = capsys.readouterr().err
+    assert error.startswith("logmq: this port does not serve HTTP")
+    assert "use the broker's main port" in error
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo terminals")

@@ -439,6 +439,8 @@ class Pipeline:
         assert self.failure is not None
         if batch.put is not None:
             batch.put.cancel()
+            # If this very write has found the broker fenced, it still ends with an error, which nobody awaits.
+            batch.put.add_done_callback(lambda put: put.cancelled() or put.exception())
         nobody_knows = Unavailable("the broker no longer leads; whether this was stored is unknown")
         for call, results in zip(batch.calls, batch.results, strict=True):
             refused: list[AppendResult] = [self.failure if stored is False else nobody_knows] * len(call.appends)

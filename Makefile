@@ -9,7 +9,7 @@ BIN := $(VENV)/bin
 
 # The virtual environment uses the first of these interpreters that is new enough.
 PYTHON ?= python3 python3.14 python3.13 python3.12 python3.11
-# Flags for `logmq serve` or `mkdocs serve`, for pytest, and for bench/compare.py.
+# Flags for `logmq serve` or `mkdocs serve`, for pytest, and for `python -m bench`.
 ARGS ?=
 PYTEST_ARGS ?=
 BENCH_ARGS ?=
@@ -112,11 +112,7 @@ docs-serve: $(VENV)/.installed-dev ## Serve the documentation, with its search, 
 
 # A program that misses a goal exits with 1; the others run nevertheless.
 bench: $(VENV)/.installed-bench ## Load tests beside other brokers; results in bench/results
-	@status=0; \
-	$(BIN)/python bench/compare.py $(BENCH_ARGS) || status=1; \
-	$(BIN)/python bench/figures.py || status=1; \
-	$(BIN)/python bench/kafka_compare.py || status=1; \
-	exit $$status
+	$(BIN)/python -m bench streams kafka footprint partitions live tables $(BENCH_ARGS)
 
 console: $(VENV)/.installed ## Generate the web console's API types and build it (needs Node 20.19 or newer)
 	cd console && npm ci --silent

@@ -61,7 +61,6 @@ nav:
       - Reporting a vulnerability: SECURITY.md
 not_in_nav: |
   /docs/adr/0*.md
-  /bench/results/
 
 theme:
   name: material

@@ -1,1 +1,1 @@
-"""Measurements: LogMQ beside its peers (`compare.py`) and LogMQ against its own goals (`figures.py`)."""
+"""The benchmarks: `python -m bench NAME`."""

@@ -5,7 +5,6 @@ A measurement does not begin on a busy machine. If other programs disturb it, it
 
 from __future__ import annotations
 
-import argparse
 import os
 import platform
 import shutil
@@ -26,11 +25,6 @@ _IDLE_WAIT_S = 10
 _KERNEL_THREADS = 2
 """The id of kthreadd. Its children do the file system's work for the broker that is measured."""
 _MEMORY_ONLY = {"tmpfs", "ramfs"}
-
-
-def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the option for `observed`."""
-    parser.add_argument("--allow-busy", action="store_true", help="try it on a busy machine; not for publishing")
 
 
 @contextmanager
@@ -64,11 +58,6 @@ def was_busy(facts: dict[str, Any]) -> bool:
 def busy_words(facts: dict[str, Any]) -> str:
     """How much of the machine other programs used."""
     return f"{facts['busy_before']:.0%} busy before the run; other programs used {facts['busy_during']:.0%} during it"
-
-
-def stem(facts: dict[str, Any]) -> str:
-    """How the names of the result files begin. Git ignores those of a busy machine."""
-    return f"{'busy-' if was_busy(facts) else ''}{facts['date'][:10]}-{facts['commit'].rstrip('+')}"
 
 
 def _facts(directory: Path) -> dict[str, Any]:

@@ -18,7 +18,7 @@ import logmq
 
 ROOT = Path(__file__).parents[1]
 PAGES = ["*.md", "docs/**/*.md", "deploy/*.md", "bench/**/*.md"]
-ASSETS = ["docs/site.css", "docs/images/*", "bench/results/*.png"]
+ASSETS = ["docs/site.css", "docs/images/*"]
 LOGO = ROOT / "console" / "src" / "logo.svg"
 
 _LINK_TARGET = re.compile(r"(?<=\]\()[\w./-]+(?=[)#])")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,7 +19,6 @@ from bench.failover.clients import Clients
 from bench.failover.store import BUCKET, Endpoint, running_store
 from logmq.limits import CLUSTER_CHECKPOINT_COMMITS
 
-LEASE_S = 6.0
 ETCD_OUTAGE_S = 12.0
 MANY_PARTITIONS = 300
 _CHECKPOINT_WAIT_S = 40.0
@@ -132,19 +131,6 @@ def stop_etcd(cluster: Cluster) -> float:
     return outage_s
 
 
-FAULTS: dict[str, tuple[Callable[[Cluster], float | None], float | None]] = {
-    "none": (nothing, None),
-    "kill": (kill, 2.0),
-    "freeze": (freeze, LEASE_S + 2),
-    "rolling-restart": (restart_in_turn, 1.0),
-    "drain": (drain, 1.0),
-    "lost-put": (ignore_one_put, 2.0),
-    "store-cut-off": (cut_off_from_store, 10.0),
-    "etcd-away": (stop_etcd, 3.0),
-}
-"""Each fault, and the goal for the longest wait in seconds."""
-
-
 def join_after_takeover(cluster: Cluster) -> float:
     """Seconds from the start of a broker to its first lane, while the others merge what they have just taken over."""
     first = cluster.brokers.running[cluster.brokers.ports[0]]
@@ -175,10 +161,3 @@ def start_together(cluster: Cluster) -> float:
     for broker in cluster.brokers.running.values():
         broker.await_ready()
     return time.monotonic() - began
-
-
-STARTS: dict[str, tuple[Callable[[Cluster], float], float | None]] = {
-    "join-after-takeover": (join_after_takeover, 5.0),
-    "start-together": (start_together, None),
-}
-"""What is measured for brokers rather than clients, and the goal in seconds."""

@@ -10,8 +10,6 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from logmq.client.address import Address
 
 _TIMEOUT_S = 60.0
-_TAIL_TIMEOUT_S = 0.5
-_TAIL_BATCH = 10_000
 _LOST = {"log_level": 2, "log.connection.close": False}
 """That the broker was killed when all was measured is not worth a line; what fails is told by exceptions."""
 
@@ -61,22 +59,10 @@ def create(address: Address, topic: str, partitions: int = 1) -> None:
 
 
 def end_offset(address: Address, topic: str) -> int:
-    """One past the last record of partition 0 that can be read; 0 if there is none. Raises: RuntimeError.
-
-    The high watermark says only where to look: Tansu's stays behind until the next batch comes.
-    """
+    """The high watermark of partition 0."""
     reading = consumer(address)
     try:
         _, high_watermark = reading.get_watermark_offsets(TopicPartition(topic, 0), _TIMEOUT_S)
-        end: int = max(high_watermark - 1, 0)
-        reading.assign([TopicPartition(topic, 0, end)])
-        messages = reading.consume(1, _TIMEOUT_S) if high_watermark else []
-        while messages:
-            last = messages[-1].offset()
-            if last is None or messages[-1].error():
-                raise RuntimeError(f"the end of {topic} cannot be read: {messages[-1].error()}")
-            end = last + 1
-            messages = reading.consume(_TAIL_BATCH, _TAIL_TIMEOUT_S)
-        return end
+        return high_watermark
     finally:
         reading.close()

@@ -17,7 +17,8 @@ from logmq.client.address import Address
 _CLIENT_ID = b"bench"
 _TIMEOUT_S = 30.0
 _ACKS_ALL = -1
-_PRODUCE, _METADATA, _API_VERSIONS = 0, 3, 18
+_PRODUCE = 0
+_API_VERSIONS = 18
 
 
 def string(value: bytes) -> bytes:
@@ -34,11 +35,6 @@ def request(key: int, version: int, body: bytes) -> bytes:
 def api_versions() -> bytes:
     """ApiVersions 0."""
     return request(_API_VERSIONS, 0, b"")
-
-
-def metadata(topic: str) -> bytes:
-    """Metadata 1 of one topic."""
-    return request(_METADATA, 1, struct.pack(">i", 1) + string(topic.encode()))
 
 
 def produce(topic: str, size: int) -> bytes:

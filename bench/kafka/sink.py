@@ -1,6 +1,6 @@
 """A Kafka broker that does nothing: what a client reaches against it is the client's own ceiling.
 
-What is produced is received and forgotten. With `--file` it is written there and synced before it is acknowledged,
+What is produced is received and forgotten. With a file it is written there and synced before it is acknowledged,
 which shows what the disk and the system calls allow. What is fetched is one batch made beforehand, at whatever offset
 was asked for. Topics are named `<word>-<size of a value>` and have one partition. Only librdkafka's requests are known:
 
@@ -9,7 +9,6 @@ was asked for. Topics are named `<word>-<size of a value>` and have one partitio
 
 from __future__ import annotations
 
-import argparse
 import socket
 import struct
 import sys
@@ -18,9 +17,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-
-# Run as a script, Python looks for modules beside the script; they begin at the checkout.
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
 
 from bench.kafka.batches import BASE_OFFSET_SIZE, batch
 from bench.kafka.requests import receive, string
@@ -146,19 +142,15 @@ def _forget(_: memoryview, kept: Callable[[], None]) -> None:
     kept()
 
 
-def main() -> None:
+def main(port: int, file: str = "") -> None:
     """Serve until killed."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--port", type=int, required=True)
-    parser.add_argument("--file", type=Path, help="where to write what is produced, synced before it is acknowledged")
-    options = parser.parse_args()
-    keep = SyncedFile(options.file).append if options.file else _forget
-    with socket.create_server(("127.0.0.1", options.port)) as listener:
+    keep = SyncedFile(Path(file)).append if file else _forget
+    with socket.create_server(("127.0.0.1", port)) as listener:
         while True:
             connection, _ = listener.accept()
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            threading.Thread(target=Connection(connection, options.port, keep).serve, daemon=True).start()
+            threading.Thread(target=Connection(connection, port, keep).serve, daemon=True).start()
 
 
 if __name__ == "__main__":
-    main()
+    main(int(sys.argv[1]), *sys.argv[2:])

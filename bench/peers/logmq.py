@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -12,19 +13,27 @@ from bench.peers.peer import TOPIC
 from bench.peers.process import ServerProcess, free_port
 from logmq.client.address import Address
 from logmq.client.blocking import Client
-from logmq.load.text import TextConsume, TextFollow, TextProduce
+from logmq.load.text import TextConsume, TextProduce
 
+PASSWORD = "correct-horse"
 _HEADER_SIZE = 4
+
+
+def add_users(directory: Path, name: str) -> None:
+    """Create this user and the superuser root for the broker that will start in `directory`."""
+    for user in (["root", "--superuser"], [name]):
+        command = [sys.executable, "-m", "logmq", "user", "add", *user, "--data-dir", str(directory / "logmq")]
+        subprocess.run([*command, "--password-file", "-"], input=PASSWORD, text=True, check=True, capture_output=True)
 
 
 class LogMQServer(ServerProcess):
     """A LogMQ broker that runs."""
 
-    def __init__(self, directory: Path, flags: Sequence[str] = ()) -> None:
-        """Start it on `directory`. Raises: RuntimeError, as `ServerProcess`."""
+    def __init__(self, directory: Path, flags: Sequence[str] = (), program: Sequence[str] = ("logmq",)) -> None:
+        """Start it on `directory`. `program` is the module to run, with its arguments. Raises: RuntimeError."""
         address = Address("127.0.0.1", free_port())
         self.directory = directory / "logmq"
-        command = [sys.executable, "-m", "logmq", "serve", "--port", str(address.port)]
+        command = [sys.executable, "-m", *program, "serve", "--port", str(address.port)]
         command += ["--data-dir", str(self.directory), "--sync", "always", *flags]
         super().__init__(command, address, directory / "logmq.out")
 
@@ -48,17 +57,9 @@ class LogMQServer(ServerProcess):
         with self.client() as client:
             return client.describe(TOPIC).partitions[0].high_watermark
 
-    def read_one(self, size: int) -> TextConsume:
-        """CONSUME of one message a request, as the specification has it."""
-        return TextConsume(TOPIC, size, 0, self._end(), _HEADER_SIZE + size)
-
     def read_many(self, size: int, batch: int) -> TextConsume:
         """CONSUME with a count."""
-        return self.read_one(size).by(batch)
-
-    def follow(self, size: int) -> TextFollow:
-        """FOLLOW from the start."""
-        return TextFollow(TOPIC, size)
+        return TextConsume(TOPIC, size, 0, self._end(), _HEADER_SIZE + size).by(batch)
 
 
 class LogMQ:

@@ -12,6 +12,9 @@ from types import TracebackType
 from typing import Self
 
 from logmq.client.address import Address
+from logmq.load.plan import Load, LoadPlan
+from logmq.load.result import Result
+from logmq.load.run import run
 
 _START_TIMEOUT_S = 60.0
 _STOP_TIMEOUT_S = 30.0
@@ -62,7 +65,6 @@ class ServerProcess:
             except OSError:
                 time.sleep(0.002)
             else:
-                self.ready_s = time.monotonic() - self.started_s
                 return
         raise RuntimeError(f"the server did not start:\n{self._output.read_text(errors='replace')[-2000:]}")
 
@@ -89,6 +91,13 @@ class ServerProcess:
     def cpu_s(self) -> float:
         """CPU time it has used so far."""
         return process_cpu_s(self.pid)
+
+    def drive(self, load: Load, duration_s: float = 3600, warmup_s: float = 0) -> Result:
+        """Run the load generator until the time or the load's budget is used up. Raises: RuntimeError."""
+        (result,) = run(LoadPlan(self.address, (load,), duration_s, warmup_s))
+        if result.error_count:
+            raise RuntimeError(f"{result.error_count} errors: {dict(result.errors)}")
+        return result
 
     def kill(self) -> None:
         """kill -9."""

@@ -44,7 +44,7 @@ class RedisServer(ServerProcess):
 class Redis:
     """Debian's redis-server."""
 
-    name = "Redis Streams"
+    name = "Redis"
 
     def version(self) -> str:
         """As `redis-server --version` has it."""

@@ -31,10 +31,10 @@ def urgent_job(directory: Path, count: int) -> dict[str, float]:
         began_s = time.monotonic()
         assert _take(worker) == 1
         return {
-            "first_job_s": first_s,
-            "memory_without_priorities_mb": memory / 1e6,
-            "urgent_job_s": time.monotonic() - began_s,
-            "peak_memory_mb": server.memory_peak_bytes() / 1e6,
+            "until the first job starts, s": first_s,
+            "memory before the urgent job, MB": memory / 1e6,
+            "until the most urgent job starts, s": time.monotonic() - began_s,
+            "peak memory, MB": server.memory_peak_bytes() / 1e6,
         }
 
 
@@ -58,11 +58,11 @@ def mixed_jobs(directory: Path, count: int) -> dict[str, float]:
     with LogMQServer(directory) as server, connect(server) as worker:
         assert _take(worker) in {taken[-1], taken[-1] - 1}
         return {
-            "read_s": read_s,
-            "jobs_per_s": jobs_per_s,
-            "longest_wait_ms": 1000 * max(waits_s),
-            "restart_s": time.monotonic() - server.started_s,
-            "peak_memory_mb": max(peak, server.memory_peak_bytes()) / 1e6,
+            "until the most urgent job starts, s": read_s,
+            "jobs per second": jobs_per_s,
+            "longest wait of another client, ms": 1000 * max(waits_s),
+            "from the start after `kill -9` to a job, s": time.monotonic() - server.started_s,
+            "peak memory, MB": max(peak, server.memory_peak_bytes()) / 1e6,
         }
 
 

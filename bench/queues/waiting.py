@@ -19,7 +19,7 @@ _PROBE_COUNT = 1_000
 _PROBE_SPAN_MS = 5_000
 
 
-def latencies_ms(directory: Path, count: int = 1500) -> dict[str, float]:
+def latencies_ms(directory: Path, count: int) -> dict[str, float]:
     """The median time from sending a message until a waiting worker has it, and until a follower has it, in turns."""
     times: dict[str, list[float]] = {"worker": [], "follower": []}
     with (
@@ -73,11 +73,11 @@ def delayed_jobs(directory: Path, count: int) -> dict[str, float]:
             late_ms.append(1000 * time.time() - due_ms)
         assert min(late_ms) > -1, f"a job was {-min(late_ms):.0f} ms early"
         return {
-            "memory_mb": server.memory_bytes() / 1e6,
-            "peak_memory_mb": max(peak, server.memory_peak_bytes()) / 1e6,
-            "restart_s": restart_s,
-            "median_late_ms": median(late_ms),
-            "most_late_ms": max(late_ms),
+            "memory after a restart, MB": server.memory_bytes() / 1e6,
+            "peak memory, MB": max(peak, server.memory_peak_bytes()) / 1e6,
+            "from the start after `kill -9` to a job, s": restart_s,
+            "median lateness of 1,000 jobs, ms": median(late_ms),
+            "their greatest lateness, ms": max(late_ms),
         }
 
 

@@ -12,7 +12,6 @@ import selectors
 import struct
 import sys
 import time
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -54,10 +53,10 @@ class _TimedSelector(selectors.EpollSelector):
         return ready
 
 
-def timed_command(file: Path, words: Sequence[str]) -> list[str]:
-    """The command line that runs `logmq` with these words. Creates the file."""
+def timed_program(file: Path) -> list[str]:
+    """The `program` of a `LogMQServer` that measures its turns. Creates the file."""
     file.write_bytes(_SECONDS.pack(0.0))
-    return [sys.executable, "-m", "bench.waits.timed_broker", str(file), *words]
+    return ["bench.waits.timed_broker", str(file)]
 
 
 if __name__ == "__main__":

@@ -5,10 +5,12 @@ from __future__ import annotations
 import multiprocessing
 import socket
 import time
+from collections.abc import Callable
 from multiprocessing.connection import Connection
 from types import TracebackType
 from typing import Self
 
+from bench.waits.timed_broker import LongestTurn
 from logmq.client.address import Address
 
 _PAUSE_S = 0.001
@@ -30,6 +32,18 @@ class Watcher:
         self._results.send(None)
         longest_s: float = self._results.recv()
         return longest_s
+
+    def measure(self, send: Callable[[], object], turn: LongestTurn) -> dict[str, float]:
+        """How long a call takes, and the longest wait and the longest turn of the event loop meanwhile."""
+        self.longest_s()  # both forget what happened before
+        turn.take_s()
+        began_s = time.monotonic()
+        send()
+        return {
+            "takes, s": time.monotonic() - began_s,
+            "longest wait, ms": 1000 * self.longest_s(),
+            "longest turn, ms": 1000 * turn.take_s(),
+        }
 
     def __enter__(self) -> Self:
         return self

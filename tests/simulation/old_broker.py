@@ -1,4 +1,4 @@
-"""A single broker that lives through many days in a few seconds, for bench/old_broker.py and test_old_broker.py.
+"""A single broker that lives through many days in a few seconds, for its benchmark and test_old_broker.py.
 
 It runs the real engine on real files, and its backup goes to a bucket in memory. The clock is moved, segments and packs
 are tiny, and the offsets of jobs jump over those that are not really sent.

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from bench import machine
-from bench.report import machine_lines
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks read /proc")
 
@@ -38,9 +37,8 @@ def test_only_undisturbed_figures_are_published(
 ) -> None:
     """A machine may take a moment to become idle. Other results say that they are not valid, and git ignores them."""
     facts = measured(tmp_path, monkeypatch, busy, others_s, allow_busy=allow_busy)
-    assert machine.stem(facts).startswith("busy-") != valid
-    assert ("not valid" in machine_lines(facts, {})[0]) != valid
-    assert "bench/results/busy-*" in (Path(__file__).parents[3] / ".gitignore").read_text().splitlines()
+    assert machine.was_busy(facts) != valid
+    assert "bench/results/trial-*" in (Path(__file__).parents[3] / ".gitignore").read_text().splitlines()
 
 
 def test_the_time_of_other_processes_is_counted() -> None:

@@ -1,0 +1,112 @@
+"""Measure scenarios, print their tables and save their results."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple
+
+from bench import machine, results
+from bench.rounds import Rows, Run, repeat, summarise
+
+
+class Scenario(NamedTuple):
+    module: str
+    rounds: int
+    summary: str
+
+
+SCENARIOS = {
+    "streams": Scenario("streams", 3, "pipelined writes and reads, against Redis Streams and NATS JetStream"),
+    "kafka": Scenario("kafka", 3, "Kafka clients, against Apache Kafka"),
+    "footprint": Scenario("footprint", 3, "start, restart and idle memory"),
+    "partitions": Scenario("partitions", 1, "a commit to 1,000 partitions"),
+    "live": Scenario("live", 1, "subscribers over Server-Sent Events"),
+    "access": Scenario("access", 7, "logins and access rules"),
+    "one-call": Scenario("one_call", 5, "callers that wait for each answer, against Redis"),
+    "python-api": Scenario("python_api", 3, "the Python API, against other Python clients"),
+    "embedded": Scenario("embedded", 7, "a broker inside a program, against sqlite3"),
+    "key-lookup": Scenario("key_lookup", 1, "lookups in a compacted topic"),
+    "registry": Scenario("registry", 3, "the schema registry with 100,000 schemas"),
+    "text-workers": Scenario("queues", 3, "64 workers, against Redis, NATS JetStream and RabbitMQ"),
+    "share-consumers": Scenario("queues", 1, "share consumers, against Apache Kafka"),
+    "job-latency": Scenario("queues", 1, "how soon a waiting worker has a job"),
+    "delayed-jobs": Scenario("queues", 1, "millions of delayed jobs"),
+    "priorities": Scenario("queues", 1, "a million jobs with priorities"),
+    "large-queues": Scenario("large_queues", 1, "how long very large queues make other clients wait"),
+    "large-requests": Scenario("large_requests", 1, "how long the largest requests make other clients wait"),
+    "work": Scenario("work", 3, "`work`, against arq, Dramatiq and RQ"),
+    "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),
+    "celery": Scenario("celery", 3, "Celery on LogMQ and on Redis"),
+    "backup": Scenario("backup", 7, "producing with a continuous backup"),
+    "restore": Scenario("backup", 1, "a backup and restore of 10 GB; needs 20 GB of free space"),
+    "old-broker": Scenario("old_broker", 1, "a single broker after a month and a year"),
+    "old-cluster": Scenario("old_cluster", 1, "a cluster after a day and a year"),
+    "cluster": Scenario("cluster", 1, "one leader with etcd and SeaweedFS"),
+    "cluster-sizing": Scenario("cluster_sizing", 1, "the requests and cost of large clusters, simulated"),
+    "failover": Scenario("failover", 3, "how long a cluster's clients wait under each fault"),
+}
+
+
+def load(name: str) -> Callable[[Run], Rows]:
+    """The function of this name. It is imported only now, since scenarios need different packages."""
+    module = import_module(f"bench.scenarios.{SCENARIOS[name].module}")
+    return getattr(module, name.replace("-", "_"))
+
+
+def parse(words: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="python -m bench",
+        description=__doc__,
+        epilog="scenarios:\n" + "\n".join(f"  {name:17}{one.summary}" for name, one in SCENARIOS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "names",
+        nargs="+",
+        choices=[*SCENARIOS, "tables"],
+        metavar="NAME",
+        help="a scenario, or `tables` to write the stored results into the docs",
+    )
+    parser.add_argument("--rounds", type=int, help="how often to measure; the default depends on the scenario")
+    parser.add_argument("--scale", type=float, default=1.0, help="multiplies sizes and durations; 0 is the smallest")
+    parser.add_argument("--directory", type=Path, default=results.ROOT / "data", help="where brokers keep their data")
+    parser.add_argument("--allow-busy", action="store_true", help="make a trial run on a busy machine")
+    parser.add_argument("--plot", action="store_true", help="also save a PNG next to the results")
+    return parser.parse_args(words)
+
+
+def measure(name: str, options: argparse.Namespace) -> None:
+    run = Run(options.directory.resolve(), options.scale)
+    run.directory.mkdir(parents=True, exist_ok=True)
+    machine.check_real_disk(run.directory)
+    round_count = options.rounds or SCENARIOS[name].rounds
+    with machine.observed(run.directory, allow_busy=options.allow_busy) as facts:
+        figures = summarise(repeat(load(name), run, round_count))
+    print(results.table(figures, [name, *results.columns(figures)], figures, ranges=True))
+
+    path = results.DIRECTORY / f"{name}.json"
+    if machine.was_busy(facts) or run.scale != 1:
+        path = path.with_stem(f"trial-{name}")
+    results.save(path, {"machine": facts, "versions": run.versions, "rounds": round_count, "figures": figures})
+    print(f"saved in {path}")
+    if options.plot:
+        from bench.plot import draw  # noqa: PLC0415 - only this option needs matplotlib
+
+        draw(figures, path.with_suffix(".png"))
+
+
+def main(words: Sequence[str] | None = None) -> None:
+    options = parse(words)
+    for name in options.names:
+        if name == "tables":
+            for page in results.PAGES:
+                page.write_text(results.with_current_tables(page.read_text("utf-8")), "utf-8")
+        else:
+            measure(name, options)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,72 @@
+"""A Celery app with default settings and tasks that do nothing. As a program, it measures so many of them."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from statistics import median
+
+from celery import Celery
+
+URL_VARIABLE = "BENCH_CELERY_URL"
+
+app = Celery("bench", broker=os.environ.get(URL_VARIABLE), backend=os.environ.get(URL_VARIABLE))
+
+
+@app.task(name="quiet", ignore_result=True)
+def quiet(number: int) -> None:
+    pass
+
+
+@app.task(name="echo")
+def echo(number: int) -> int:
+    return number
+
+
+@app.task(name="clock")
+def clock() -> float:
+    return time.monotonic()
+
+
+def durations_ms(call: Callable[[int], object], count: int) -> list[float]:
+    found = []
+    for number in range(count):
+        began_s = time.perf_counter()
+        call(number)
+        found.append(1000 * (time.perf_counter() - began_s))
+    return found
+
+
+def measure(count: int) -> dict[str, float]:
+    """The backlog is sent before the worker starts. Tasks that return the time mark the ends of its parts."""
+    durations_ms(quiet.delay, 100)
+    marks = [clock.delay()]
+    durations_ms(quiet.delay, count)
+    marks.append(clock.delay())
+    for number in range(count):
+        echo.delay(number)
+    marks.append(clock.delay())
+    flags = ["-c", "2", "--without-mingle", "-l", "error"]
+    command = [sys.executable, "-m", "celery", "-q", "-A", "bench.programs.celery_app", "worker", *flags]
+    with subprocess.Popen(command, env={**os.environ, "C_FORCE_ROOT": "1"}) as worker:
+        try:
+            while not marks[-1].ready():
+                assert worker.poll() is None, "the worker has exited"
+                time.sleep(0.2)
+            first, second, third = [mark.get(10) for mark in marks]
+            round_trip = durations_ms(lambda number: echo.delay(number).get(10), count // 10)
+        finally:
+            worker.terminate()
+    return {
+        "tasks per second, from a backlog": count / (second - first),
+        "the same, with results": count / (third - second),
+        "`delay().get()` with an idle worker, ms": median(round_trip),
+    }
+
+
+if __name__ == "__main__":
+    print(json.dumps(measure(int(sys.argv[1]))))

@@ -1,0 +1,85 @@
+"""The format of results, and the Markdown tables that are written from them.
+
+    {"machine": {...}, "versions": {...}, "rounds": 3, "figures": {ROW: {COLUMN: {"median": 2, "min": 1, "max": 4}}}}
+
+In a page, a table follows `<!-- results: NAME... -->`, or `<!-- results with ranges: NAME... -->`. Its first column and
+its header choose the figures, and its other cells are written from the results of these scenarios.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[1]
+DIRECTORY = ROOT / "bench" / "results"
+PAGES = (ROOT / "README.md", ROOT / "docs" / "benchmarks.md")
+
+Figure = dict[str, float]
+Figures = dict[str, dict[str, Figure]]
+
+_TABLE = re.compile(r"(?P<mark><!-- results(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)")
+
+
+def save(path: Path, results: dict[str, Any]) -> None:
+    """Write JSON with each figure on one line."""
+    text = json.dumps(results, indent=1, ensure_ascii=False)
+    text = re.sub(r'\{\s+"median"[^}]*\}', lambda figure: " ".join(figure[0].split()), text)
+    path.write_text(text + "\n", encoding="utf-8")
+
+
+def columns(figures: Figures) -> list[str]:
+    return list(dict.fromkeys(title for cells in figures.values() for title in cells))
+
+
+def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, ranges: bool) -> str:
+    """A Markdown table. Raises: KeyError: there is no such row or column."""
+    titles = header[1:]
+    if unknown := set(titles) - set(columns(figures)):
+        raise KeyError(f"no results for the columns {sorted(unknown)}")
+
+    lines = [_line(header), "|---|" + "--:|" * len(titles) + "\n"]
+    for row in rows:
+        cells = [_cell(figures[row].get(title), ranges) for title in titles]
+        lines.append(_line([row, *cells]))
+    return "".join(lines)
+
+
+def with_current_tables(page: str, directory: Path = DIRECTORY) -> str:
+    """The page, with the cells of its marked tables taken from the stored results."""
+
+    def rewrite(found: re.Match[str]) -> str:
+        figures: Figures = {}
+        for name in found["names"].split():
+            figures |= json.loads((directory / f"{name}.json").read_bytes())["figures"]
+        header, _, *body = map(_split, found["table"].splitlines())
+        rows = [cells[0] for cells in body]
+        return found["mark"] + table(figures, header, rows, ranges=bool(found["ranges"]))
+
+    return _TABLE.sub(rewrite, page)
+
+
+def _split(line: str) -> list[str]:
+    return [cell.strip() for cell in line.split("|")[1:-1]]
+
+
+def _line(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |\n"
+
+
+def _cell(figure: Figure | None, ranges: bool) -> str:
+    if figure is None:
+        return ""
+    if ranges and figure.get("min") != figure.get("max"):
+        return f"{_number(figure['median'])} ({_number(figure['min'])} to {_number(figure['max'])})"
+    return _number(figure["median"])
+
+
+def _number(value: float) -> str:
+    """Counts are exact. Measured values have three significant digits."""
+    if isinstance(value, float):
+        value = float(f"{value:.3g}")
+    return f"{value:,.12g}"

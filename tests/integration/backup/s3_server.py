@@ -65,6 +65,8 @@ class _Handler(BaseHTTPRequestHandler):
         body = b"".join([self.rfile.read(end - start) for start, end in self._chunks(size)])
         if len(body) < size:
             raise ConnectionResetError
+        if self.command == "DELETE":  # which has no body to pause in
+            time.sleep(self.server.pause_s)
         if self.server.is_unavailable(self.path):
             self._refuse(503, "ServiceUnavailable")
         else:

@@ -52,7 +52,7 @@ def test_msgpack_is_converted_to_json_values(value: Any, shown: Any) -> None:
 @pytest.mark.parametrize("written", [b"", b"\xc1", b"\x01\x02", b"\x91" * 5000 + b"\x01", b"\xdd\xff\xff\xff\xff"])
 def test_invalid_msgpack_is_refused(written: bytes) -> None:
     """So is data that is nested too deeply or claims a huge size."""
-    with pytest.raises(UndecodablePayload, match="MessagePack"):
+    with pytest.raises(UndecodablePayload, match=r"MessagePack|nested more than 100"):
         plain.msgpack(written, DecodingBudget())
 
 

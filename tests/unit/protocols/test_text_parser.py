@@ -75,9 +75,10 @@ def parse_pieces(data: bytes, cuts: Iterable[int]) -> list[object]:
 def test_a_parsed_chunk_is_released() -> None:
     """An idle connection does not keep the last chunk, which may have 256 KiB."""
     parsing, chunk = parser(), b"PING\n" * 1000
+    before = sys.getrefcount(chunk)
     parsing.feed(chunk)
     assert len(take(parsing)) == 1000
-    assert sys.getrefcount(chunk) == 2  # `chunk` and the argument
+    assert sys.getrefcount(chunk) == before
 
 
 _TOPICS = st.sampled_from([b"t", b"u", b"t/0", b"t/1", b"longer.topic-name_1", b"../x", b"", b"t/x", b"t\x00"])

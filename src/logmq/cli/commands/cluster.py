@@ -169,7 +169,7 @@ def _free_ports(count: int) -> list[int]:
 @cluster_option
 @format_option
 def status(cluster: str, output: OutputFormat) -> None:
-    """Show the brokers, the lanes, the cost of requests, and any problems.
+    """Show the brokers, lanes, request costs and problems.
 
     The exit code is 1 if a lane has no leader, etcd is full, or a broker cannot use the object store.
     """
@@ -304,7 +304,7 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @objects_option
 @argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
 def backup(cluster: str, objects: str, target: str) -> None:
-    """Copy a cluster to another bucket or directory, while its brokers run.
+    """Copy a running cluster to another bucket or directory.
 
     TARGET must be empty or hold an earlier backup, which is then updated. Restore it with `logmq cluster recover`.
     """

@@ -50,7 +50,11 @@ def serve(driver: Any) -> None:
         try:
             answer = {"result": getattr(driver, op)(**command)}
         except Exception as error:
-            answer = {"error": f"{type(error).__name__}: {error}"}
+            # confluent-kafka may run callbacks after it has raised a fatal error, which Python then wraps.
+            cause = error
+            while isinstance(cause, SystemError) and cause.__cause__ is not None:
+                cause = cause.__cause__
+            answer = {"error": f"{type(cause).__name__}: {cause}"}
         print(json.dumps(answer), flush=True)
 
 

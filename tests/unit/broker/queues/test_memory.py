@@ -27,7 +27,8 @@ async def test_the_jobs_of_a_deleted_queue_are_freed_without_the_garbage_collect
         jobs = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0].delayed
         await (rig.broker.queues.delete(GROUP) if deleted == "group" else rig.broker.drop_topic(TOPIC))
         await asyncio.sleep(3)
-        reference_count = sys.getrefcount(jobs)
-        assert reference_count == 2  # the variable and the argument
+        unshared = object()
+        other_references = sys.getrefcount(jobs) - sys.getrefcount(unshared)
+        assert other_references == 0
     finally:
         gc.enable()

@@ -126,7 +126,7 @@ async def test_a_slice_is_read_while_one_is_committed(http: HttpStage, monkeypat
         (b'{"value": "\xff"}', "records[3]"),
         (b'{"value":\n1}', "records[3]"),
         (b'{"value": 1}{"value": 2}', "records[3]"),
-        (b'{"value": ' + b"[" * 100_000 + b"]" * 100_000 + b"}", "records[3]"),
+        (b'{"value": ' + b"[" * 400_000 + b"]" * 400_000 + b"}", "records[3]"),
     ],
 )
 async def test_a_wrong_line_ends_the_request(http: HttpStage, line: bytes, field: str) -> None:

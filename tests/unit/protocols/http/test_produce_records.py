@@ -97,7 +97,7 @@ WRONG_BODIES: list[tuple[bytes, str | None]] = [
     (b'{"records": [{"value": 1, "key": "x\\ud800x"}]}', None),
     (b'{"value": "\xff"}', None),
     (b'{"value": 1, "key": "\xc3"}', None),
-    (b'{"value": ' + b"[" * 100_000 + b"]" * 100_000 + b"}", None),
+    (b'{"value": ' + b"[" * 400_000 + b"]" * 400_000 + b"}", None),
 ]
 """And the field at fault."""
 

@@ -160,7 +160,7 @@ async def test_download_is_an_attachment(http: HttpStage) -> None:
 
 async def test_values_as_json(http: HttpStage) -> None:
     """Values that are JSON are embedded as JSON, and others are unchanged. Each record stays on one line."""
-    given = ['{"a":\n[1]}', "text", "7", '"quoted"', "01", "{", "", "\ufeff1", "[" * 2000 + "]" * 2000]
+    given = ['{"a":\n[1]}', "text", "7", '"quoted"', "01", "{", "", "\ufeff1", "[" * 400_000 + "]" * 400_000]
     await http.post("t", {"records": [{"value": text} for text in given]})
     assert values(await http.read("t", values="json")) == [{"a": [1]}, "text", 7, "quoted", *given[4:]]
     lines = await http.client.get("/topics/t/records?values=json", headers={"accept": "application/x-ndjson"})

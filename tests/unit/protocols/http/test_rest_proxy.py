@@ -184,7 +184,7 @@ async def test_v3_many_records(http: HttpStage, between: str) -> None:
         ({"value": {"type": "STRING", "data": "x" * 1001}}, 413),
         ('{"value": }', 400),
         ('{"value": {"type": "STRING", "data": "\\ud800"}}', 400),
-        ('{"value": {"type": "JSON", "data": ' + "[" * 50_000 + "]" * 50_000 + "}}", 400),
+        ('{"value": {"type": "JSON", "data": ' + "[" * 400_000 + "]" * 400_000 + "}}", 400),
     ],
 )
 async def test_v3_a_wrong_record_is_reported_and_the_others_are_stored(http: HttpStage, record: Any, code: int) -> None:

@@ -57,3 +57,18 @@ def test_both_protocols_report_the_same_settings_and_members(run, ports):
         for command, field in [("topic", "settings"), ("group", "readers"), ("group", "members")]:
             line = f"{command} describe same --format json"
             assert run("http", line)[field] == run("text", line)[field]
+
+
+@pytest.mark.parametrize("scheme", ["http", "text"])
+def test_partitions_may_be_given_as_a_setting(run, scheme):
+    run(scheme, f"topic create {scheme} -s partitions=2")
+    run(scheme, f"topic alter {scheme} -s partitions=5")
+    assert len(run(scheme, f"topic describe {scheme} --format json")["partitions"]) == 5
+
+
+def test_moving_a_queue_on_a_text_port_asks_for_http(run, ports, capsys):
+    run("http", "topic create jobs")
+    with Client(f"127.0.0.1:{ports['any']}") as log:
+        log.queue("workers", "jobs").create()
+    assert logmq("group", "seek", "workers", "jobs", "earliest", "--server", ports["text"]) != 0
+    assert "HTTP" in capsys.readouterr().err

@@ -248,8 +248,9 @@ STREAM = b"GET /topics/large/stream HTTP/1.1\r\n" + SOCKET
         (b"GET /topics/none/stream HTTP/1.1\r\n" + SOCKET + KEY + b"Sec-WebSocket-Version: 13\r\n", 404),
         (b"GET /nothing HTTP/1.1\r\n" + SOCKET + KEY + b"Sec-WebSocket-Version: 13\r\n", 404),
         (STREAM + KEY + b"Sec-WebSocket-Version: 13\r\n", 101),
+        (STREAM.replace(b"large", b"l%61rge") + KEY + b"Sec-WebSocket-Version: 13\r\n", 101),
     ],
-    ids=["no-key", "short-key", "version-99", "body", "post", "no-topic", "no-page", "sound"],
+    ids=["no-key", "short-key", "version-99", "body", "post", "no-topic", "no-page", "sound", "percent-encoded"],
 )
 def test_a_broken_websocket_handshake_is_refused(client: RawClient, head: bytes, status: int) -> None:
     """It gets a problem document, while a valid handshake opens the socket."""

@@ -21,6 +21,7 @@ from logmq.cli.options import OutputFormat, argument, ask_to_delete, format_opti
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
+from logmq.client.errors import ServerError
 from logmq.client.listings import NoListing, listed_groups
 from logmq.client.requests import check_group
 from logmq.wire.http.groups import (
@@ -186,10 +187,15 @@ def _commit(server: Address, name: str, topic: str, offsets: Mapping[int, int]) 
     body = NewOffsets([NewOffset(topic, index, offset) for index, offset in offsets.items()])
     try:
         call(server, SET_OFFSETS(body, group=name))
-    except NoListing:
-        with Client(server) as client:
-            for index, offset in offsets.items():
-                client.commit(name, topic, offset, partition=index)
+    except NoListing as no_http:
+        try:
+            with Client(server) as client:
+                for index, offset in offsets.items():
+                    client.commit(name, topic, offset, partition=index)
+        except ServerError as error:
+            if error.code == "GROUP_IN_USE":  # it works on queues, which only HTTP can move
+                raise no_http from None
+            raise
 
 
 # -- output ------------------------------------------------------------------------------------------------------------

@@ -99,6 +99,7 @@ def create(
 ) -> None:
     """Create a topic. Settings that you omit follow the broker's defaults."""
     chosen = dict(settings)
+    partitions = _partition_count(partitions, chosen)
     if stored_as is not None:
         chosen["format"] = stored_as.value
     others = {name: value for name, value in chosen.items() if name != "format"}
@@ -138,6 +139,7 @@ def alter(
 ) -> None:
     """Change a topic's settings, or add partitions."""
     chosen = dict(settings) | dict.fromkeys(reset, "default")
+    partitions = _partition_count(partitions, chosen)
     if partitions is None and not chosen:
         raise click.UsageError("nothing to change: give --set, --reset or --partitions")
     body = TopicChange(partitions, {**chosen})
@@ -146,6 +148,14 @@ def alter(
     )
     click.echo(f"altered topic {topic}", err=True)
     _report_ignored(chosen)
+
+
+def _partition_count(option: int | None, settings: dict[str, str]) -> int | None:
+    """`--partitions`, or else `--set partitions=N`, which is taken out of `settings` since HTTP has no such setting."""
+    text = settings.get("partitions", "")
+    if option is None and text.isascii() and text.isdigit() and int(text) > 0:
+        return int(settings.pop("partitions"))
+    return option
 
 
 topic.add_command(copy)

@@ -34,6 +34,7 @@ from logmq.protocols.http.handlers import (
 from logmq.protocols.http.handlers.console import console_routes
 from logmq.protocols.http.handlers.documents import document_routes
 from logmq.protocols.http.requests.bodies import EVENTS
+from logmq.protocols.http.requests.paths import route_path
 from logmq.protocols.http.rest_proxy import v2, v3
 from logmq.protocols.rights import needs
 from logmq.wire.http import access as access_calls
@@ -252,6 +253,6 @@ API_ROUTES: Sequence[ApiRoute] = (
 OTHER_ROUTES: Sequence[BaseRoute] = (
     *console_routes(API_ROUTES),
     *document_routes(API_ROUTES),
-    WebSocketRoute("/topics/{topic}/stream", stream.stream_socket),
+    WebSocketRoute(route_path("/topics/{topic}/stream"), stream.stream_socket),
 )
 """Routes that are not calls of the API: pages, files, WebSockets."""

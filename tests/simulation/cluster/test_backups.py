@@ -23,7 +23,7 @@ class BackedUp(Campaign):
         for _ in range(3):
             await asyncio.sleep(self._length_s / 3)
             self._told_before = deepcopy(self.ledger)
-            assert not (await back_up(self.world, self._target, delay_s=0.1)).missing
+            assert not (await back_up(self.world, self._target, delay_s=0.1)).problems
 
     async def _audit(self, administrator: Administrator) -> None:
         await super()._audit(administrator)

@@ -303,21 +303,22 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @cluster_option
 @objects_option
 @argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
-def backup(cluster: str, objects: str, target: str) -> None:
+@click.option("--full", is_flag=True, help="Copy all objects again, which repairs a damaged backup.")
+def backup(cluster: str, objects: str, target: str, full: bool) -> None:
     """Copy a running cluster to another bucket or directory.
 
     TARGET must be empty or hold an earlier backup, which is then updated. Restore it with `logmq cluster recover`.
     """
     from logmq.storage.cluster.inspection import back_up  # noqa: PLC0415 - an extra
 
-    done = asyncio.run(back_up(cluster, objects, target))
-    for name in done.missing:
-        click.echo(f"{name} is missing in the cluster, and so in the backup; see logmq cluster verify")
+    done = asyncio.run(back_up(cluster, objects, target, full=full))
+    for problem in done.problems:
+        click.echo(f"{problem} in the cluster, and so in the backup; once it is repaired, back up with --full")
     click.echo(
         f"backed up {done.object_count:,} objects, {done.copied_count:,} of them new ({done.copied_size:,} bytes)",
         err=True,
     )
-    if done.missing:
+    if done.problems:
         raise SystemExit(ExitCode.REFUSED)
 
 

@@ -5,7 +5,8 @@ collection, reads the metadata and all heads at one revision of etcd, and copies
 Objects never change, so those that the target has are skipped.
 
 The last write is a catalog with the heads. Only then are the objects of the previous backup deleted, so the target has
-a complete backup at all times. restoring.py turns it into the object store of a cluster.
+a complete backup at all times. It is never replaced by one with missing or damaged records, of which it may have the
+last good copy. restoring.py turns it into the object store of a cluster.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
+from logmq.checksum import crc32c
 from logmq.clock import Clock
 from logmq.errors import StartupError
 from logmq.storage.cluster import identity
@@ -39,9 +41,11 @@ from logmq.storage.cluster.formats import (
     PROBES,
     SEGMENTS,
     WAL,
+    Extent,
     Head,
     MalformedObject,
 )
+from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.locks import locked
 from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.parallel import for_each
@@ -60,12 +64,17 @@ class BackedUp:
     object_count: int = 0
     copied_count: int = 0
     copied_size: int = 0
-    missing: list[str] = field(default_factory=list)
-    """Objects that the cluster has lost, and that the backup therefore lacks too."""
+    problems: list[str] = field(default_factory=list)
+    """Which objects are missing or damaged in the cluster, and so in its first backup too."""
 
 
-async def back_up(keys: Keys, source: Objects, target: Objects, urls: tuple[str, str], clock: Clock) -> BackedUp:
-    """`urls` are those of the source and the target. Raises: StartupError, ForeignObjects, ServiceTimeout."""
+async def back_up(
+    keys: Keys, source: Objects, target: Objects, urls: tuple[str, str], clock: Clock, *, full: bool = False
+) -> BackedUp:
+    """`urls` are those of the source and the target. `full` also copies the objects that the target has already.
+
+    Raises: StartupError, ForeignObjects, ServiceTimeout.
+    """
     source_location, target_location = map(location_of, urls)
     await identity.check_marked(source)
     await identity.check(keys, source)
@@ -80,12 +89,20 @@ async def back_up(keys: Keys, source: Objects, target: Objects, urls: tuple[str,
         heads = heads_in(stored)
         catalog = Catalog(metadata_in(stored), source_location, clock.now_ms(), heads)
         checkpoints = {head.checkpoint for head in heads.values() if head.checkpoint is not None}
-        records = await _reached(source, heads)
         present = {name for kind in (WAL, CHECKPOINTS, SEGMENTS, PACKS) for name in await target.names(kind)}
+        skipped = set() if full else present
+        records, extents = await _reached(source, heads, skipped)
+        has_previous = any(map(number_of, await _backups_in(target)))  # number 0 only marks the target
 
         done = BackedUp(len(records) + len(checkpoints))
-        await _copy(source, target, records - present, done)
-        await _copy(source, target, checkpoints - present, done)  # never before what they refer to
+        copy = partial(_copy, source, target, extents, done, copies_damage=not has_previous)
+        await copy(records - skipped)
+        await copy(checkpoints - skipped)  # never before what they refer to
+        if done.problems and has_previous:
+            raise StartupError(
+                f"{done.problems[0]} in the cluster, so the previous backup is kept: see logmq cluster verify, and"
+                " back up to another target until the cluster is repaired"
+            )
 
         if await answered_within(_RETRY_TIME_S, partial(keys.commit, lock, {})) is None:
             raise StartupError("the backup has lost its lease in etcd: run it again, and it continues where it stopped")
@@ -113,27 +130,52 @@ async def _backups_in(target: Objects) -> list[str]:
     return listing.backups
 
 
-async def _reached(objects: Objects, heads: Mapping[int, Head]) -> set[str]:
-    """All objects that these lanes need, except their checkpoints."""
+async def _reached(
+    objects: Objects, heads: Mapping[int, Head], skipped: set[str]
+) -> tuple[set[str], dict[str, list[Extent]]]:
+    """All objects that these lanes need, except their checkpoints; and the extents in those that are not skipped."""
     names: set[str] = set()
+    extents: dict[str, list[Extent]] = {}
     pages = Pages(objects)
+
+    async def visit(log: LaneLog) -> None:
+        await pages.visit_objects(log, names.add)
+        async for entry in pages.walk(log):
+            if isinstance(entry, Extent) and entry.size and entry.object not in skipped:
+                extents.setdefault(entry.object, []).append(entry)
+
     try:
         lanes = (await load(objects, heads)).values()
         names.update(name for lane in lanes for name in lane.recent.values())
         logs = [log for lane in lanes for log in lane.logs.values()]
-        await for_each(logs, lambda log: pages.visit_objects(log, names.add))
+        await for_each(logs, visit)
     except (ObjectMissing, MalformedObject) as error:
         raise StartupError(f"an object is missing or damaged ({error}): see logmq cluster verify") from error
-    return names
+    return names, extents
 
 
-async def _copy(source: Objects, target: Objects, names: Iterable[str], done: BackedUp) -> None:
+async def _copy(
+    source: Objects,
+    target: Objects,
+    extents: Mapping[str, list[Extent]],
+    done: BackedUp,
+    names: Iterable[str],
+    *,
+    copies_damage: bool,
+) -> None:
     async def copy(name: str) -> None:
         try:
             parts = await answered_within(_RETRY_TIME_S, partial(read_whole, source, name))
         except ObjectMissing:
-            done.missing.append(name)
+            done.problems.append(f"{name} is missing")
             return
+
+        data = memoryview(b"".join(parts))
+        if any(crc32c(data[one.position : one.position + one.size]) != one.crc for one in extents.get(name, ())):
+            done.problems.append(f"{name} is damaged")
+            if not copies_damage:  # the next backup would take it for a good one
+                return
+
         await answered_within(_RETRY_TIME_S, partial(target.put, name, *parts))
         done.copied_count += 1
         done.copied_size += sum(map(len, parts))

@@ -18,7 +18,7 @@ from logmq.storage.cluster.formats import LANE_COUNT, TOPICS, Extent, Head, Malf
 from logmq.storage.cluster.identity import ForeignObjects, check, check_marked
 from logmq.storage.cluster.lane import Lane, LaneLog
 from logmq.storage.cluster.meta import topics_in
-from logmq.storage.cluster.missing import ranges
+from logmq.storage.cluster.missing import missing_ranges, ranges
 from logmq.storage.cluster.overview import overview, with_contents
 from logmq.storage.cluster.pages import Pages, placeholder
 from logmq.storage.cluster.services.etcd import EtcdKeys
@@ -121,7 +121,11 @@ async def recover(cluster: str, objects_url: str, *, accepts_loss: bool) -> rest
     objects = await connect(objects_url)
     async with connected(cluster) as keys:
         config = Config(cluster=cluster, objects=objects_url)
-        return await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
+        recovered = await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
+        loaded = await _load(objects, heads_in(await keys.under("")))
+        if missing := await missing_ranges(objects, [one for one in loaded.values() if isinstance(one, Lane)]):
+            _log.error(f"some records cannot be read, since {missing[0].reason}: see logmq cluster verify")
+        return recovered
 
 
 async def _check_marked(objects_url: str) -> None:
@@ -130,11 +134,15 @@ async def _check_marked(objects_url: str) -> None:
         await check_marked(await connect(objects_url, to_read=True))
 
 
-async def back_up(cluster: str, objects_url: str, target_url: str) -> backup.BackedUp:
+async def back_up(cluster: str, objects_url: str, target_url: str, *, full: bool = False) -> backup.BackedUp:
     """Copy the cluster to another object store. Raises: StartupError."""
+    if location_of(target_url).startswith(f"{location_of(objects_url)}/"):
+        raise StartupError("the target is inside the cluster's own objects: choose another path")
     source = await connect(objects_url, to_read=True)
     async with connected(cluster) as keys:
-        return await backup.back_up(keys, source, await connect(target_url), (objects_url, target_url), SYSTEM_CLOCK)
+        return await backup.back_up(
+            keys, source, await connect(target_url), (objects_url, target_url), SYSTEM_CLOCK, full=full
+        )
 
 
 async def damage(cluster: str | None, objects_url: str) -> tuple[list[str], int]:

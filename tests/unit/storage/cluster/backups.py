@@ -9,10 +9,12 @@ from tests.unit.storage.cluster.recoveries import clock, link_to, recover, serve
 from logmq.storage.cluster import backup
 
 
-async def back_up(world: World, target: World, delay_s: float = 0.0) -> backup.BackedUp:
+async def back_up(world: World, target: World, delay_s: float = 0.0, **options) -> backup.BackedUp:
     link = link_to(world)
     link.faults.store_delay_s = delay_s
-    return await backup.back_up(link, LinkObjects(link), LinkObjects(link_to(target)), ("from", "to"), clock())
+    return await backup.back_up(
+        link, LinkObjects(link), LinkObjects(link_to(target)), ("from", "to"), clock(), **options
+    )
 
 
 async def restored(target: World) -> Broker:

@@ -21,7 +21,7 @@ from tests.unit.storage.cluster.recoveries import (
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.catalog import CATALOG
-from logmq.storage.cluster.formats import CHECKPOINTS, WAL
+from logmq.storage.cluster.formats import CHECKPOINTS, PACKS, SEGMENTS, WAL
 from logmq.storage.cluster.identity import ForeignObjects
 
 
@@ -40,7 +40,7 @@ def test_a_slow_backup_is_consistent_while_a_broker_writes_and_collects() -> Non
                 await a.member.store.append([append(one, texts[-1].encode()) for one in T], atomic=True)
                 await asyncio.sleep(0.3)
                 await a.member.store.maintenance.checkpoint()
-            assert not copying.result().missing
+            assert not copying.result().problems
             b = await restored(target)
             (found,) = {tuple(await read(b, partition)) for partition in T}
             assert acknowledged_count <= len(found) < len(texts)
@@ -136,5 +136,45 @@ def test_a_backup_is_not_used_with_the_etcd_of_its_cluster() -> None:
         mixed.values = b.world.values
         with pytest.raises(ForeignObjects, match="belong to another etcd"):
             await serve(mixed, "c")
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("fault", ["missing", "damaged"])
+def test_a_good_backup_is_not_replaced_by_one_that_lacks_records(fault: str) -> None:
+    """The records have moved to another object since the first backup, which now has their only good copy."""
+
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        await back_up(a.world, target)
+        await a.member.store.maintenance.checkpoint()
+        moved = {name: data for name, data in a.world.objects.items() if name.startswith((PACKS, SEGMENTS))}
+        assert moved and moved.keys().isdisjoint(target.objects)
+        for name, data in moved.items():
+            if fault == "missing":
+                del a.world.objects[name]
+            else:
+                a.world.objects[name] = data.replace(b"old", b"bad")
+
+        with pytest.raises(StartupError, match=f"is {fault} in the cluster, so the previous backup is kept"):
+            await back_up(a.world, target)
+        assert await read(await restored(target), T[0]) == ["old"]
+
+        a.world.objects.update(moved)
+        assert not (await back_up(a.world, target)).problems
+        assert await read(await restored(target), T[0]) == ["old"]
+
+    run(scenario())
+
+
+def test_a_full_backup_repairs_its_target() -> None:
+    async def scenario() -> None:
+        a = await with_topic()
+        target = World()
+        await back_up(a.world, target)
+        target.objects[target.names(WAL, late=False)[-1]] = b"cut"
+        await back_up(a.world, target, full=True)
+        assert await read(await restored(target), T[0]) == ["old"]
 
     run(scenario())

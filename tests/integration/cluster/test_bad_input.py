@@ -130,7 +130,7 @@ def test_two_clusters_in_one_place(brokers: Brokers, etcd: Etcd, tmp_path: Path)
     assert first.ask(b"PRODUCE t hello") == [b"OK 0"]
     before = sorted(tmp_path.rglob("objects/wal/*/*"))
     with Brokers(tmp_path, etcd.address, brokers.objects) as others:
-        assert "choose another path, or restore etcd from its snapshot" in refusal(others.start())
+        assert "logmq cluster recover" in refusal(others.start())
         assert sorted(tmp_path.rglob("objects/wal/*/*")) == before
     assert first.ask(b"CONSUME t 0") == [b"MESSAGE 0 5 hello"]
 

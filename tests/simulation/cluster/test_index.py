@@ -128,7 +128,7 @@ class Model:
                 assert self.store.maintenance.collector.has_more
             self.bench.clock.ms += HOUR_MS
 
-        needed = await backup._reached(self.objects, self.store.leadership.heads)
+        needed, _ = await backup._reached(self.objects, self.store.leadership.heads, set())
         assert {name for name in self.world.objects if name.startswith((WAL, PACKS, SEGMENTS))} == needed
         assert await garbage.find(self.link, self.objects) == []
         assert len(await self.objects.names(UNSWEPT)) <= 1

@@ -143,10 +143,13 @@ class Seaweed(Process):
             "test", endpoint=self.endpoint, access_key_id=self.ACCESS, secret_access_key=self.ACCESS,
             region="us-east-1", client_options={"allow_http": True, "timeout": "2s"}, retry_config={"max_retries": 0},
         )  # fmt: skip
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 60
         while True:
             try:
-                obstore.put(store, "ready", b"?", use_multipart=False)
+                # The first writes can succeed while further volumes are being created, which holds up later ones.
+                for _ in range(20):
+                    obstore.put(store, "ready", b"?", use_multipart=False)
+                    time.sleep(0.05)
                 return
             except Exception:
                 if time.monotonic() > deadline:

@@ -20,6 +20,7 @@ from logmq import Broker
 @pytest.fixture(scope="module")
 def seaweed(tmp_path_factory):
     with Seaweed(tmp_path_factory.mktemp("seaweed") / "s3", volume_size_mb=512) as seaweed:
+        seaweed.await_ready()
         yield seaweed
 
 

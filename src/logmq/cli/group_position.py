@@ -17,9 +17,6 @@ from logmq.client.replies import Message
 if TYPE_CHECKING:
     from logmq.api.reading.follower import Follower
 
-_PROGRAM = "logmq-consume"
-"""The start of the client id, by which these commands recognise each other."""
-
 
 class GroupPosition:
     """A group's committed offsets in a topic, stored by the broker."""
@@ -47,9 +44,12 @@ class GroupPosition:
         Returns False if the port accepts only the text protocol, which has no members.
         Raises: ServerError: the group has members of other programs.
         """
-        from logmq.api.reading.follower import join_group  # noqa: PLC0415 - it loads Kafka's protocol
+        from logmq.api.reading.follower import Follower  # noqa: PLC0415 - it loads Kafka's protocol
 
-        self._member = await join_group(self._server, self._group, self._topic, _PROGRAM)
+        self._member = Follower(self._server, self._group, self._topic)
+        if not await self._member.join():
+            await self._member.leave()
+            self._member = None
         return self._member is not None
 
     async def committed(self, partitions: Iterable[int]) -> dict[int, int]:

@@ -1,8 +1,8 @@
-"""Membership of a group for a reader that chooses its own partitions, as `logmq consume --group --follow` does.
+"""Adapts the client's group member to `logmq consume --group`, which chooses its own partitions.
 
-As a member, the reader is visible to others, and nobody can move its offsets. Unlike a `GroupFeed`, it ignores the
-partitions that the group assigns to it. So it can share a group with other instances of the same program, but not with
-other programs: when one joins, the follower leaves.
+The command joins only so that others see it and cannot move its offsets. It cannot use a `GroupFeed`, which reads the
+assigned partitions, and only over Kafka's protocol: two commands would each print a part of the topic, and neither
+could name a partition or have the broker decode. Since it ignores its assignment, it leaves when another program joins.
 """
 
 from __future__ import annotations
@@ -23,29 +23,44 @@ from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
 from logmq.errors import LogMQError
 
 _LEAVE_S = 3.0
+_PROGRAM = "logmq-consume"
+"""The start of the client id, by which these commands recognise each other."""
 
 
 class Follower:
-    """A member that commits for all partitions of a topic. `join_group` creates it."""
+    """A member that commits for all partitions of a topic. Call `leave` in the end, even if `join` has failed."""
 
-    def __init__(self, server: Address, cluster: ClusterClient, group: str, topic: str, program: str) -> None:
+    def __init__(self, server: Address, group: str, topic: str) -> None:
         self._server = server
-        self._cluster = cluster
+        self._cluster = ClusterClient([server], TIMEOUT_S)
         self._group = group
         self._topic = topic
-        self._program = program
         self._changes = Changes()
-        self._member = GroupMemberClient(cluster, group, topic, self._changes.notify, f"{program}@{process_name()}")
+        client_id = f"{_PROGRAM}@{process_name()}"
+        self._member = GroupMemberClient(self._cluster, group, topic, self._changes.notify, client_id)
         self._tasks = Tasks()
         self._ended: LogMQError | None = None
         """Why this is no longer a member."""
 
-    async def join(self, topic_id: bytes) -> None:
-        """Join the group, and stay until `leave`. Raises: GroupHasMembers, and the group's other refusals."""
+    async def join(self) -> bool:
+        """Join the group, and stay until `leave`. Returns False if the port accepts only the text protocol.
+
+        Raises: GroupHasMembers, the group's other refusals, CannotConnect.
+        """
+        try:
+            layout = await self._cluster.layout(self._topic, CONNECT_TIMEOUT_S)
+        except (ConnectionLost, ProtocolViolation):
+            return False
+        except ServerError as error:
+            if error.code != "WRONG_PROTOCOL":
+                raise
+            return False
+
         await self._check_other_members()
-        self._member.read(topic_id)
+        self._member.read(layout.id)
         self._tasks.start(self._stay())
         await self._cluster.retry(f"join group {self._group!r}").run(self._joined)
+        return True
 
     async def commit(self, partition: int, offset: int) -> None:
         """Commit an offset, durably. Raises: GroupHasMembers: another program has joined. TimedOut."""
@@ -108,7 +123,7 @@ class Follower:
         async with connect(self._server) as connection:
             with suppress(ServerError):  # the group is new, or may not be seen
                 members = (await connection.group(self._group)).members
-        if any(not member.client_id.startswith(self._program) for member in members):
+        if any(not member.client_id.startswith(_PROGRAM) for member in members):
             reason = f"group {self._group!r} has active members from other programs; stop them or use another group"
             raise ServerError("GROUP_HAS_MEMBERS", reason)
 
@@ -116,33 +131,3 @@ class Follower:
         with suppress(LogMQError):  # the group then notices by itself
             await self._member.leave(_LEAVE_S)
         self._member.close()
-
-
-async def join_group(server: Address, group: str, topic: str, program: str) -> Follower | None:
-    """Join a group whose members, if any, have client ids that start with `program`.
-
-    Returns None if the port accepts only the text protocol. Raises: GroupHasMembers, CannotConnect.
-    """
-    cluster = ClusterClient([server], TIMEOUT_S)
-    follower = Follower(server, cluster, group, topic, program)
-    try:
-        topic_id = await _topic_id(cluster, topic)
-        if topic_id is not None:
-            await follower.join(topic_id)
-            return follower
-    except BaseException:
-        await follower.leave()
-        raise
-    await follower.leave()
-    return None
-
-
-async def _topic_id(cluster: ClusterClient, topic: str) -> bytes | None:
-    try:
-        return (await cluster.layout(topic, CONNECT_TIMEOUT_S)).id
-    except (ConnectionLost, ProtocolViolation):
-        return None
-    except ServerError as error:
-        if error.code != "WRONG_PROTOCOL":
-            raise
-        return None

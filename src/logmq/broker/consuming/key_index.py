@@ -53,7 +53,8 @@ class KeyIndex:
         self._unreadable: dict[int, range] = {}
         """For each partition, the offsets from the first to the last one that could not be read."""
         self._locks: dict[int, asyncio.Lock] = {}
-        self.created_s = self.used_s = now_s
+        self.created_s = now_s
+        self.used_s = now_s
         self.is_full = False
         """Whether records had to be left out for lack of memory."""
 
@@ -74,13 +75,20 @@ class KeyIndex:
         """
         self._starts[partition.index] = self._logs.records.bounds(partition).log_start_offset
         await self._prune()
+
+        # Concurrent lookups take turns, so that an older offset never overwrites a newer one.
         async with self._locks.setdefault(partition.index, asyncio.Lock()):
             for _ in range(_ROUNDS_MAX):
                 end = self._logs.records.bounds(partition).last_stable_offset
-                if self._ends.get(partition.index, 0) >= end or not await self._add_until(partition, end):
+                if self._ends.get(partition.index, 0) >= end:
                     break
-        uncovered = [range(self._ends.get(partition.index, 0), end), self._unreadable.get(partition.index)]
-        return [offsets for offsets in uncovered if offsets]
+                has_reached_end = await self._add_until(partition, end)
+                if not has_reached_end:
+                    break
+
+        not_added = range(self._ends.get(partition.index, 0), end)
+        unreadable = self._unreadable.get(partition.index)
+        return [offsets for offsets in (not_added, unreadable) if offsets]
 
     async def _prune(self) -> None:
         """Forget the keys that retention has removed, such as those of results, whenever the index has doubled."""
@@ -89,6 +97,7 @@ class KeyIndex:
         # An entry does not name its partition, so only the lowest start is safe.
         offset = min(self._starts.values())
         if offset > self._pruned_offset:
+            # Set before the first await, so that other lookups do not start the same work.
             self._pruned_offset = offset
             self._pruned_count = self._offsets.count
             partition_count = len(self._starts)
@@ -98,14 +107,14 @@ class KeyIndex:
             self._pruned_count = self._offsets.count
 
     async def _add_until(self, partition: TopicPartition, end: int) -> bool:
-        """False if memory is full."""
+        """Add the records before `end`. Returns False if memory is full, or if some cannot be read yet."""
         while (offset := self._ends.get(partition.index, 0)) < end:
             if not self._indexes.has_capacity(self):
                 self.is_full = True
                 return False
             try:
                 next_offset = await self._add_chunk(partition, offset)
-            except OffsetOutOfRange as error:
+            except OffsetOutOfRange as error:  # retention has deleted these records
                 next_offset = error.log_start_offset
             except Damaged as error:
                 self._leave_out(partition, error)
@@ -116,23 +125,33 @@ class KeyIndex:
         return True
 
     async def _add_chunk(self, partition: TopicPartition, offset: int) -> int:
-        """Returns where to go on. Raises: OffsetOutOfRange, Damaged."""
+        """Add the keys of one read, and return the offset at which to continue. Raises: OffsetOutOfRange, Damaged."""
         chunk = await read(self._logs, partition, offset, READ_SIZE)
-        prefix, put = _prefix(partition), self._offsets.put
-        size_max = self.size + KEY_INDEXES_SIZE_MAX - self._indexes.size
+        prefix = _prefix(partition)
+        put = self._offsets.put  # looked up once, since it is called for every record
+        free_size = KEY_INDEXES_SIZE_MAX - self._indexes.size
+        size_max = self.size + free_size
+
         async for keys in keys_of(chunk.data):
             if isinstance(keys, UnreadableBatch):
                 self._leave_out(partition, keys)
                 continue
-            for each, key in keys:
-                put(prefix + key, each)
-            if keys and keys[-1][0] >= offset and self.size >= size_max:  # a compressed chunk may have millions
-                return keys[-1][0] + 1
+            for record_offset, key in keys:
+                put(prefix + key, record_offset)
+
+            # A compressed chunk may have millions of keys, so memory can run out in the middle of it.
+            if keys and self.size >= size_max:
+                last_offset, _ = keys[-1]
+                if last_offset >= offset:  # a batch can begin before the offset that was asked for
+                    return last_offset + 1
         return chunk.next_offset
 
     def _leave_out(self, partition: TopicPartition, error: Damaged | UnreadableBatch) -> None:
-        before = self._unreadable.get(partition.index)
-        self._unreadable[partition.index] = range(before.start if before else error.first_offset, error.next_offset)
+        """Extend the partition's unreadable range. There is only one, so that much damage takes no more memory."""
+        start = error.first_offset
+        if earlier := self._unreadable.get(partition.index):
+            start = earlier.start
+        self._unreadable[partition.index] = range(start, error.next_offset)
 
 
 class KeyIndexes:
@@ -153,12 +172,14 @@ class KeyIndexes:
         """The index of a topic; None if it is not compacted, or there is no memory for another index."""
         if not topic.settings.is_compacted:
             return None
-        now_s, index = self._clock.monotonic(), self._indexes.get(topic.id)
+        now_s = self._clock.monotonic()
+        index = self._indexes.get(topic.id)
         if index is None or (index.is_full and now_s - index.created_s >= _REBUILD_S):
-            self._indexes.pop(topic.id, None)
+            self._indexes.pop(topic.id, None)  # first, so that its memory counts as free
             if not self.has_capacity():
                 return None
-            index = self._indexes[topic.id] = KeyIndex(self._logs, self, now_s)
+            index = KeyIndex(self._logs, self, now_s)
+            self._indexes[topic.id] = index
         index.used_s = now_s
         return index
 
@@ -172,7 +193,9 @@ class KeyIndexes:
             growing.used_s = now_s
         if self.size >= KEY_INDEXES_SIZE_MAX:
             self._indexes = {id: index for id, index in self._indexes.items() if now_s - index.used_s < _IDLE_S}
-        return self.size < KEY_INDEXES_SIZE_MAX and (growing is None or growing in self._indexes.values())
+        if growing is not None and growing not in self._indexes.values():
+            return False  # it was discarded during a lookup, so its memory is no longer counted
+        return self.size < KEY_INDEXES_SIZE_MAX
 
 
 def _prefix(partition: TopicPartition) -> bytes:

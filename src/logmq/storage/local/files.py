@@ -144,8 +144,9 @@ class DiskFile:
         """Open the file, again if need be. Raises: OSError."""
         if self._is_closed:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.name)
-        fd = self._fd = self._directory.open_descriptor(self, flags)
-        return fd
+        fd = self._directory.open_descriptor(self, flags)
+        self._fd = fd
+        return fd  # not `self._fd`, which another thread may have taken away already
 
     def size(self) -> int:
         """The length in bytes."""
@@ -159,7 +160,10 @@ class DiskFile:
             return data
         parts = [data]
         got = len(data)
-        while got < size and (data := os.pread(fd, size - got, position + got)):
+        while got < size:
+            data = os.pread(fd, size - got, position + got)
+            if not data:
+                break
             parts.append(data)
             got += len(data)
         return b"".join(parts)
@@ -175,10 +179,13 @@ class DiskFile:
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            # tmpfs, which never waits, but also overlayfs, NFS and ZFS, which may wait for long
-            return self.read_at(position, size) if is_in_memory(os.fstat(fd).st_dev) else None
-        if got < size and position + got < self.size():
+            # The file system cannot tell. tmpfs never waits, but overlayfs, NFS and ZFS may wait for long.
+            if is_in_memory(os.fstat(fd).st_dev):
+                return self.read_at(position, size)
             return None
+
+        if got < size and position + got < self.size():
+            return None  # the read ended at a page that is not cached, not at the end of the file
         return bytes(view[:got])
 
     def write_at(self, position: int, buffers: Sequence[Octets]) -> None:
@@ -190,7 +197,7 @@ class DiskFile:
         elif len(buffers) <= _IOV_MAX:
             size = sum(map(len, buffers))
             written = os.pwritev(fd, buffers, position)
-        else:
+        else:  # more buffers than one system call takes
             self.write_at(position, (b"".join(buffers),))
             return
         if written != size:
@@ -229,7 +236,7 @@ class DiskFile:
                 raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.name)
 
     def _sync(self, fd: int) -> None:
-        self.unsynced = False
+        self.unsynced = False  # beforehand, so that a write during the sync sets it again
         if self._directory.is_temporary:
             return
         try:
@@ -244,7 +251,8 @@ class DiskFile:
         If that fails, so does the next `sync`.
         """
         with self._syncing:
-            fd, self._fd = self._fd, None
+            fd = self._fd
+            self._fd = None
             if fd is not None and self.unsynced:
                 with suppress(SyncFailed):
                     self._sync(fd)
@@ -255,7 +263,7 @@ class DiskFile:
             self._sync(fd)
 
     def forget_cached(self) -> None:
-        """See `File.forget_cached`."""
+        """Drop the file's pages from the page cache, as far as the kernel allows."""
         system.forget_cached(self._fd or self.open())
 
     def close(self) -> None:
@@ -273,7 +281,8 @@ def _scratch(size: int) -> bytearray:
         return bytearray(size)
     buffer: bytearray | None = getattr(_thread, "scratch", None)
     if buffer is None or len(buffer) < size:
-        buffer = _thread.scratch = bytearray(size)
+        buffer = bytearray(size)
+        _thread.scratch = buffer
     return buffer
 
 
@@ -300,7 +309,9 @@ class Directory:
             _make_directories(path)
             self._fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:
-            reason = f"{error.filename} is not a directory" if isinstance(error, FileExistsError) else error.strerror
+            reason = error.strerror
+            if isinstance(error, FileExistsError):
+                reason = f"{error.filename} is not a directory"
             raise UnreadableDirectory(f"the data directory {path} cannot be used: {reason}") from error
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -356,10 +367,13 @@ class Directory:
     def _sync_names(self) -> None:
         if self._names_lost:
             raise SyncFailed(f"fsync of the directory {self.path} failed before")
-        self._names_lost = self.names_due = True
+        # Both stay set if the sync raises, so that every later sync of a file fails too.
+        self._names_lost = True
+        self.names_due = True
         if not self.is_temporary:
             _sync_directory(self._fd, str(self.path))
-        self._names_lost = self.names_due = False
+        self._names_lost = False
+        self.names_due = False
 
     def names(self) -> set[str]:
         """The names of all regular files."""

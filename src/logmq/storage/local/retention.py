@@ -111,6 +111,7 @@ class Retention:
         appends and of other segments follow with the next checkpoint.
         """
         self._started_ms += change_ms
+        # Logs with retention come first, since wrong times can cost them records.
         for log in sorted(self._logs.values(), key=lambda log: not log.spec.settings.has_retention):
             for segment in log.segments:
                 try:
@@ -158,13 +159,20 @@ class Retention:
     def _first_kept_offset(self, log: PartitionLog) -> int:
         if self._logs.get(log.spec.partition) is not log:
             raise UnknownTopic(log.spec.partition.topic)
-        now_ms, retains = self._clock.now_ms(), log.spec.settings.has_retention
+        now_ms = self._clock.now_ms()
+        has_retention = log.spec.settings.has_retention
         self._date_back(log, now_ms)
-        if (retains and is_last_expired(log, now_ms)) or self._is_last_segment_old(log):
+
+        # Only closed segments can be deleted or compacted.
+        if (has_retention and is_last_expired(log, now_ms)) or self._is_last_segment_old(log):
             with suppress(OSError):  # the disk may be full, and other segments free space
                 self._commits.roll(log)
+        if not has_retention:
+            return log.log_start_offset
+
+        # Unfinished jobs and open transactions keep their records, however old they are.
         end = unheld_end(self._maintenance.held_from, log.spec.partition, log.stable_end)
-        return min(first_kept_offset(log, now_ms), end) if retains else log.log_start_offset
+        return min(first_kept_offset(log, now_ms), end)
 
     def _move_segment(self, log: PartitionLog, segment: Segment, change_ms: int) -> None:
         """Raises: IndexDamaged, OSError."""
@@ -192,7 +200,8 @@ class Retention:
 
     def _is_last_segment_old(self, log: PartitionLog) -> bool:
         """Whether the log should go on in a new segment. Raises: IndexDamaged, OSError."""
-        segment, settings = log.segments[-1], log.spec.settings
+        segment = log.segments[-1]
+        settings = log.spec.settings
         if not log.tail.position:
             return False
         if settings.is_compacted and log.tail.position >= log.spec.segment_size_max_bytes:
@@ -202,16 +211,19 @@ class Retention:
         age_ms = (self._clock.monotonic() - segment.began_s) * 1_000
         if age_ms < settings.segment_age_max_ms:
             return False
-        # Otherwise nothing is gained by ending the segment of a log that gets no more records.
-        return (
-            settings.has_retention
-            or settings.is_compacted
-            or log.last_append_ms >= self._clock.now_ms() - (age_ms - settings.segment_ms)
-        )
+        if settings.has_retention or settings.is_compacted:
+            return True
+
+        # Nothing is deleted from this log, so a new segment is useful only if records still arrive.
+        overdue_ms = age_ms - settings.segment_ms
+        return log.last_append_ms >= self._clock.now_ms() - overdue_ms
 
     def _age_ms(self, segment: Segment) -> int:
         """The age of a segment that is looked at for the first time: it is new, or from before the start."""
-        return max(0, self._clock.now_ms() - segment.boundary(1).timestamp_ms) if segment.reopened else 0
+        if not segment.reopened:
+            return 0
+        began_ms = segment.boundary(1).timestamp_ms
+        return max(0, self._clock.now_ms() - began_ms)
 
 
 def first_kept_offset(log: PartitionLog, now_ms: int) -> int:
@@ -220,24 +232,30 @@ def first_kept_offset(log: PartitionLog, now_ms: int) -> int:
     The last segment always stays, whatever its size. Raises: IndexDamaged, OSError.
     """
     settings = log.spec.settings
-    excess = -1 if settings.retention_bytes is None else log.size() - settings.retention_bytes
-    oldest_ms = None if settings.retention_ms is None else now_ms - settings.retention_ms
+    excess = -1  # without a limit, not even an empty segment is too much
+    if settings.retention_bytes is not None:
+        excess = log.size() - settings.retention_bytes
+
+    first_kept = log.segments[-1]
     for segment in log.segments[:-1]:
         size = segment.file.size()
-        too_old = oldest_ms is not None and _last_append_ms(segment) < oldest_ms
+        too_old = settings.retention_ms is not None and _last_append_ms(segment) < now_ms - settings.retention_ms
         if not too_old and size > excess:
+            first_kept = segment
             break
         excess -= size
-    else:
-        segment = log.segments[-1]
-    # Records that are missing before the first segment stay reported.
-    return log.log_start_offset if segment is log.segments[0] else max(segment.base_offset, log.log_start_offset)
+
+    if first_kept is log.segments[0]:
+        return log.log_start_offset  # records that are missing before the first segment stay reported
+    return max(first_kept.base_offset, log.log_start_offset)
 
 
 def is_last_expired(log: PartitionLog, now_ms: int) -> bool:
     """Whether even the newest record is too old, so that the last segment should be closed and deleted."""
     retention_ms = log.spec.settings.retention_ms
-    return retention_ms is not None and log.tail.position > 0 and log.last_append_ms < now_ms - retention_ms
+    if retention_ms is None or log.tail.position == 0:
+        return False
+    return log.last_append_ms < now_ms - retention_ms
 
 
 def _last_append_ms(segment: Segment) -> int:

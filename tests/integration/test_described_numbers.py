@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 import pytest
 from confluent_kafka import Producer
+from tests.support.waiting import attempts
 from tests.unit.cli.logmq_command import logmq
 
 from logmq.broker.reporting import counts
@@ -93,14 +94,11 @@ def test_a_compacted_topic_has_as_many_messages_as_can_be_read(
         http.post("/topics/table/records", json={"records": records}).raise_for_status()
     assert described(capsys, "topic", "list")[0]["messages"] == 200
     http.patch("/topics/table", json={"settings": {"min.compaction.lag.ms": 0}}).raise_for_status()
-    deadline = time.monotonic() + 60
-    while True:
+    for _ in attempts(60, pause_s=0.2, failure="the list does not show the compacted count"):
         count = len(http.get("/topics/table/records?offset=earliest&count=1000").json()["records"])
         row = lines(capsys, "topic", "list")[1].split()
         if count < 200 and row[3] == str(count):
             break
-        assert time.monotonic() < deadline, (count, row)
-        time.sleep(0.2)
     assert row[5] == "yes"
     assert lines(capsys, "topic", "describe", "table")[0] == "topic table, format batch, compacted"
     monkeypatch.setattr(counts, "COUNT_SIZE_MAX", 0)

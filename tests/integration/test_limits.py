@@ -14,6 +14,7 @@ from tests.faults.strace import under
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.line_client import LineClient
 from tests.integration.stored import frames_of, log_bytes
+from tests.support.waiting import attempts
 from websockets.sync.client import connect as connect_websocket
 
 SEED = 4711
@@ -46,13 +47,12 @@ def push(client: LineClient, data: bytes, size_max: int) -> int:
 def await_drop(client: LineClient, data: bytes, timeout_s: float = 30.0) -> float:
     """Go on pushing without reading until the broker drops the connection; returns how long that took."""
     began = monotonic()
-    while monotonic() < began + timeout_s:
+    for _ in attempts(timeout_s, pause_s=0, failure="the client was not dropped"):
         try:
             push(client, data, 1 << 40)
             client.await_writable(0.05)
         except (ConnectionResetError, BrokenPipeError):
             return monotonic() - began
-    raise AssertionError("the client was not dropped")
 
 
 # -- connections -----------------------------------------------------------------------------------------------------

@@ -9,12 +9,12 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from time import monotonic, sleep
 
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.output import Output
 from tests.integration.shells import shell
+from tests.support.waiting import attempts
 
 import logmq
 
@@ -53,14 +53,11 @@ def worker(shop: Path, server: dict[str, str]) -> Iterator[Output]:
 
 def wait_until_shared(address: str) -> None:
     """Wait until each of two members reads one partition."""
-    deadline = monotonic() + 60
     with logmq.Client(address) as log:
-        while True:
+        for _ in attempts(60, pause_s=0.1, failure=lambda: log.describe_group("billing")):
             group = log.describe_group("billing")
             if group.state == "Stable" and len({each.member for each in group.partitions} - {None}) == 2:
                 return
-            assert monotonic() < deadline, group
-            sleep(0.1)
 
 
 def test_the_tutorial_happens_as_it_is_told(shop: Path) -> None:

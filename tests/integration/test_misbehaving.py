@@ -18,7 +18,7 @@ import pytest
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 from tests.integration.line_client import LineClient
-from tests.support.waiting import until
+from tests.support.waiting import attempts, until
 
 SEED = 99
 _ANSWER_S_MAX = 5.0
@@ -103,16 +103,15 @@ def test_clients_that_never_read(broker: BrokerProcess, bystanders: Bystanders, 
     before, mark = broker.descriptor_count(), broker.memory_mark()
     with ExitStack() as stack:
         crowd = {stack.enter_context(LineClient(broker.port, receive_buffer_size=8 * KIB)) for _ in range(20)}
-        deadline = monotonic() + 30
-        while crowd:
-            assert monotonic() < deadline, f"{len(crowd)} are still there"
+        for _ in attempts(30, failure=lambda: f"{len(crowd)} are still there"):
             for client in list(crowd):
                 try:
                     client.send_some(opening * 50)
                 except (ConnectionResetError, BrokenPipeError):
                     crowd.remove(client)
             bystanders.ask()
-            sleep(0.02)
+            if not crowd:
+                break
     print(f"{mark.growth_bytes() / MIB:.0f} MiB more")
     assert mark.growth_bytes() < 96 * MIB
     await_descriptors(broker, before)

@@ -17,6 +17,12 @@ class Core(NamedTuple):
     security: Security
 
 
+async def store_on(files, meta, config, clock):
+    """Open the logs of all topics in `meta`, on real files or a simulated disk."""
+    specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
+    return LocalStore.open(files, specs, config, clock, lambda error: None)
+
+
 @asynccontextmanager
 async def core_on(meta, store, config, clock):
     """A running broker and its users, on an open store of either engine."""
@@ -33,8 +39,7 @@ async def core_in(directory, config, clock):
     """The same on the files of a directory, which may be empty."""
     with closing(Directory(directory)) as files:
         meta = SqliteMeta(directory, config, clock)
-        specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
-        store = LocalStore.open(files, specs, config, clock, lambda error: None)
+        store = await store_on(files, meta, config, clock)
         try:
             async with core_on(meta, store, config, clock) as core:
                 yield core

@@ -4,13 +4,24 @@ import asyncio
 import time
 
 
-def until(condition, timeout_s=90.0, *, pause_s=0.02, failure="the condition did not come true"):
-    """Call `condition` until its result is true, and return that. Raises: AssertionError."""
+def attempts(timeout_s=90.0, *, pause_s=0.02, failure="the condition did not come true"):
+    """Repeat the body of a `for` loop until it leaves the loop.
+
+    Raises: AssertionError with `failure`, which may be a function that describes the last state.
+    """
     deadline = time.monotonic() + timeout_s
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"{failure} (waited {timeout_s:g} s)"
+    while True:
+        yield
+        if time.monotonic() >= deadline:
+            reason = failure() if callable(failure) else failure
+            raise AssertionError(f"{reason} (waited {timeout_s:g} s)")
         time.sleep(pause_s)
-    return result
+
+
+def until(condition, timeout_s=90.0, **options):
+    """Call `condition` until its result is true, and return that. The options and the error are those of `attempts`."""
+    results = (condition() for _ in attempts(timeout_s, **options))
+    return next(result for result in results if result)
 
 
 async def eventually(condition, pause_s=0.001):

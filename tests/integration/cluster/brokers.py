@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -12,10 +11,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from uuid import uuid4
 
-import pytest
 from confluent_kafka.admin import AdminClient
 from tests.integration.broker import BrokerProcess
 from tests.support.ports import free_ports
+from tests.support.waiting import attempts
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.formats import LANE_COUNT
@@ -103,10 +102,13 @@ class Brokers:
         are."""
         for broker in brokers:
             broker.await_ready()
-        wanted, deadline = {broker.port for broker in brokers}, time.monotonic() + timeout_s
-        while not (share := self._share(wanted)) or share != self.lanes():
-            assert time.monotonic() < deadline, f"{Counter(self.lanes().values())} lead, not {wanted}"
-            time.sleep(0.1)
+        wanted = {broker.port for broker in brokers}
+        for _ in attempts(
+            timeout_s, pause_s=0.1, failure=lambda: f"{Counter(self.lanes().values())} lead, not {wanted}"
+        ):
+            share = self._share(wanted)
+            if share and share == self.lanes():
+                return
 
     def _share(self, ports: Collection[int]) -> dict[int, int | None]:
         """Which of the brokers at these ports is to lead each lane; empty while one of them is not there yet."""
@@ -127,13 +129,11 @@ class Brokers:
 
         Each learns of a move with its next look at etcd.
         """
-        deadline = time.monotonic() + timeout_s
-        while True:
+        told = []
+        for _ in attempts(timeout_s, pause_s=0.1, failure=lambda: f"the brokers name these leaders: {told}"):  # noqa: B023
             told = [self._leaders_by(port, topic) for port, one in list(self.running.items()) if one.is_running()]
             if told[0] and all(one == told[0] for one in told):
                 return told[0]
-            assert time.monotonic() < deadline, f"the brokers name these leaders: {told}"
-            time.sleep(0.1)
 
     def _leaders_by(self, port: int, topic: str) -> dict[int, int]:
         """Empty while this broker does not know the leaders of all partitions."""
@@ -177,16 +177,13 @@ class Brokers:
 
     def busiest(self, timeout_s: float = 30) -> BrokerProcess:
         """One that runs and leads more lanes than any other, by what etcd says."""
-        deadline = time.monotonic() + timeout_s
-        while time.monotonic() < deadline:
+        for _ in attempts(timeout_s, pause_s=0.1, failure="nobody leads"):
             with suppress(StartupError):
                 led = Counter(port for port in self.lanes().values() if port is not None)
                 for port, _ in led.most_common(1):
                     broker = self.running[port]
                     if "ready on" in broker.output.text and broker.is_running():
                         return broker
-            time.sleep(0.1)
-        pytest.fail("nobody leads")
 
     def __enter__(self) -> Brokers:
         return self

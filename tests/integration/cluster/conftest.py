@@ -32,4 +32,5 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
 def seaweed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
     """One S3 server for all tests of a file."""
     with Seaweed(tmp_path_factory.mktemp("seaweed") / "s3") as seaweed:
+        seaweed.await_ready()
         yield seaweed

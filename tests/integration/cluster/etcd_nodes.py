@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-import pytest
 from tests.integration.cluster.processes import Process, call_etcd
 from tests.support.ports import free_ports
+from tests.support.waiting import attempts
 
 COUNT = 3
 
@@ -51,8 +50,7 @@ class EtcdNodes:
 
     def leader(self) -> int:
         """Which of the nodes that answer leads; waits for one."""
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
+        for _ in attempts(30, pause_s=0.05, failure="no node of etcd leads"):
             for number in range(COUNT):
                 try:
                     status = self.status(number)
@@ -60,19 +58,14 @@ class EtcdNodes:
                     continue
                 if status.get("leader") == status["header"]["member_id"]:
                     return number
-            time.sleep(0.05)
-        pytest.fail("no node of etcd leads")
 
     def await_agreement(self) -> None:
         """Wait until all nodes name the same leader: one that was away does not count for a majority before."""
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
+        for _ in attempts(30, pause_s=0.05, failure="the nodes of etcd do not agree who leads"):
             with suppress(OSError):
                 leaders = {self.status(number).get("leader") for number in range(COUNT)}
                 if len(leaders) == 1 and None not in leaders:
                     return
-            time.sleep(0.05)
-        pytest.fail("the nodes of etcd do not agree who leads")
 
     def __enter__(self) -> Self:
         for node in self.nodes:

@@ -11,9 +11,9 @@ from typing import Any, Self
 from uuid import uuid4
 from zlib import crc32
 
-import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from tests.support.waiting import attempts
 
 TOPIC = "load"
 PARTITION_COUNT = 12
@@ -56,12 +56,12 @@ class KafkaLoad:
 
     def await_more(self, count: int, timeout_s: float = 40) -> None:
         """Wait until so many more are acknowledged, which are spread evenly: every partition has to get on."""
-        each, deadline = -(-count // PARTITION_COUNT), time.monotonic() + timeout_s
+        each = -(-count // PARTITION_COUNT)
         wanted = [len(times) + each for times in self.times]
-        while any(len(times) < least for times, least in zip(self.times, wanted, strict=True)):
+        for _ in attempts(timeout_s, failure=lambda: f"a partition stands still: {list(map(len, self.times))}"):
+            if all(len(times) >= least for times, least in zip(self.times, wanted, strict=True)):
+                return
             assert not self._errors, self._errors
-            assert time.monotonic() < deadline, f"a partition stands still: {[len(times) for times in self.times]}"
-            time.sleep(0.01)
 
     def longest_pause_since(self, moment: float) -> float:
         """The longest time without an answer in any partition, in seconds, of those that ended after `moment`."""
@@ -96,8 +96,8 @@ class KafkaLoad:
 
     def _create_topic(self) -> None:
         admin = AdminClient({"bootstrap.servers": self._servers, **CLIENT})
-        deadline = time.monotonic() + 30
-        while True:
+        errors = []
+        for _ in attempts(30, pause_s=0.2, failure=lambda: errors[-1]):
             future = admin.create_topics([NewTopic(TOPIC, PARTITION_COUNT)], request_timeout=10)[TOPIC]
             try:
                 future.result()
@@ -105,9 +105,7 @@ class KafkaLoad:
             except KafkaException as error:
                 if error.args[0].name() == "TOPIC_ALREADY_EXISTS":
                     return
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.2)
+                errors.append(error)
 
     def _produce(self) -> None:
         settings = {"enable.idempotence": True, "linger.ms": 2, "message.timeout.ms": 120_000}
@@ -150,28 +148,25 @@ def _stored(servers: str, partition: int) -> list[tuple[int, bytes]]:
     consumer = Consumer({"bootstrap.servers": servers, **CLIENT, "group.id": uuid4().hex})
     place = TopicPartition(TOPIC, partition, 0)
     try:
-        deadline = time.monotonic() + 40
-        end = _end(consumer, place, deadline)
+        end = _end(consumer, place)
         consumer.assign([place])
         found: list[tuple[int, bytes]] = []
-        while not found or found[-1][0] < end - 1:
-            if time.monotonic() > deadline:
-                pytest.fail(f"partition {partition} was read to {len(found)} of {end}")
-            found += [(one.offset(), one.value()) for one in consumer.consume(1000, 0.2) if one.error() is None]
-            if end == 0:
+        for _ in attempts(40, pause_s=0, failure=lambda: f"partition {partition} was read to {len(found)} of {end}"):
+            found.extend((one.offset(), one.value()) for one in consumer.consume(1000, 0.2) if one.error() is None)
+            if end == 0 or (found and found[-1][0] >= end - 1):
                 break
         return found
     finally:
         consumer.close()
 
 
-def _end(consumer: Consumer, place: TopicPartition, deadline: float) -> int:
+def _end(consumer: Consumer, place: TopicPartition) -> int:
     """The partition's end. The client does not ask again by itself if the leader has just changed."""
-    while True:
+    for _ in attempts(40, failure="the partition has no leader"):
         try:
             return int(consumer.get_watermark_offsets(place, timeout=20)[1])
         except KafkaException as error:
-            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION or time.monotonic() > deadline:
+            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
                 raise
 
 

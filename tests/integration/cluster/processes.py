@@ -8,14 +8,15 @@ import socket
 import subprocess
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 from urllib.request import Request, urlopen
 
-import pytest
 from tests.support.certificates import Authority, Pair
 from tests.support.ports import free_ports
+from tests.support.waiting import attempts
 
 
 class Process:
@@ -41,14 +42,15 @@ class Process:
     def await_port(self) -> None:
         """Wait until it takes connections."""
         assert self._process is not None
-        deadline = time.monotonic() + 50
-        while time.monotonic() < deadline and self._process.poll() is None:
-            try:
+
+        def failure() -> str:
+            return f"{self._command[0]} did not start: {(self._directory / 'output').read_bytes()[-2000:]!r}"
+
+        for _ in attempts(50, pause_s=0.05, failure=failure):
+            assert self._process.poll() is None, failure()
+            with suppress(OSError):
                 socket.create_connection(self._place, 1).close()
                 return
-            except OSError:
-                time.sleep(0.05)
-        pytest.fail(f"{self._command[0]} did not start: {(self._directory / 'output').read_bytes()[-2000:]!r}")
 
     def signal(self, number: int) -> None:
         """Send it a signal."""
@@ -143,18 +145,16 @@ class Seaweed(Process):
             "test", endpoint=self.endpoint, access_key_id=self.ACCESS, secret_access_key=self.ACCESS,
             region="us-east-1", client_options={"allow_http": True, "timeout": "2s"}, retry_config={"max_retries": 0},
         )  # fmt: skip
-        deadline = time.monotonic() + 60
-        while True:
+        errors = []
+        for _ in attempts(60, pause_s=0.2, failure=lambda: errors[-1]):
             try:
                 # The first writes can succeed while further volumes are being created, which holds up later ones.
                 for _ in range(20):
                     obstore.put(store, "ready", b"?", use_multipart=False)
                     time.sleep(0.05)
                 return
-            except Exception:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.2)
+            except Exception as error:
+                errors.append(error)
 
     @property
     def variables(self) -> dict[str, str]:

@@ -84,7 +84,6 @@ async def test_credentials_that_a_real_server_does_not_take(
     seaweed: Seaweed, variables: Mapping[str, str], words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A wrong key, a wrong secret, and one that may only read."""
-    seaweed.await_ready()
     for name, value in {**seaweed.variables, **variables}.items():
         monkeypatch.setenv(name, value)
     with pytest.raises(StartupError, match=words):

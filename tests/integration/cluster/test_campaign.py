@@ -150,7 +150,6 @@ ACCIDENTS: list[Callable[[Scene], None]] = [
 @pytest.fixture
 def scene(seaweed: Seaweed, tmp_path: Path) -> Iterator[Scene]:
     """All started, under a supervisor."""
-    seaweed.await_ready()
     with ExitStack() as stack:
         networks = stack.enter_context(Networks([*NODES, *BROKERS]))
         hosts, under = [networks.address(one) for one in NODES], [networks.under(one) for one in NODES]

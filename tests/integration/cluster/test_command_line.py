@@ -8,7 +8,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -18,7 +17,7 @@ import pytest
 from tests.integration.broker import environment, logmq
 from tests.integration.output import Output
 from tests.support.ports import refusing_address
-from tests.support.waiting import until
+from tests.support.waiting import attempts, until
 
 
 def three_ports() -> int:
@@ -83,15 +82,14 @@ def test_a_cluster_in_one_command(dev: tuple[subprocess.Popen[bytes], Output], t
         failure="each says so in its next checkpoint",
     )
     left = tmp_path / "objects" / "wal" / "000000000000-dead" / "000000000001"
-    printed = ""
-    deadline = time.monotonic() + 60
-    while "1 unreferenced objects, deleted" not in printed:
-        assert time.monotonic() < deadline, "the brokers collect as well, but only until nothing changes any more"
+    for _ in attempts(60, failure="the brokers collect as well, but only until nothing changes any more"):
         with suppress(FileNotFoundError):  # they remove the directory with its last object
             left.parent.mkdir(parents=True, exist_ok=True)
             left.write_bytes(b"never committed")
         listed, is_kept = logmq(*listing)[1], left.exists()
         _, printed = logmq("cluster", "gc", "--cluster", cluster, "--objects", objects)
+        if "1 unreferenced objects, deleted" in printed:
+            break
     assert json.loads(listed) == {"orphans": ["wal/000000000000-dead/000000000001"], "deleted": 0}
     assert is_kept and not left.exists()
     assert logmq("cluster", "verify", "--cluster", cluster, "--objects", objects)[0] == 0

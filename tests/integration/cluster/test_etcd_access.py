@@ -20,6 +20,7 @@ from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.support.certificates import Authority
 from tests.support.ports import refusing_address
+from tests.support.waiting import attempts
 
 from logmq.errors import StartupError
 from logmq.storage.cluster import etcd_space
@@ -265,8 +266,7 @@ def empty(etcd: Etcd) -> None:
 
 def await_readiness(port: int, status: int) -> str:
     """Wait until /readyz answers with this status, and return the body."""
-    deadline = time.monotonic() + 20
-    while True:
+    for _ in attempts(20, pause_s=0.05):
         try:
             answer = urlopen(f"http://127.0.0.1:{port}/readyz")
         except HTTPError as error:
@@ -274,8 +274,6 @@ def await_readiness(port: int, status: int) -> str:
         with answer:
             if answer.status == status:
                 return answer.read().decode()
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.mark.parametrize("away_s", [0, pytest.param(8, marks=pytest.mark.long)])

@@ -12,6 +12,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.processes import Etcd
+from tests.support.waiting import attempts
 
 LEASE_S = 3
 
@@ -52,11 +53,11 @@ def test_a_group_goes_on_where_it_had_committed(brokers: Brokers) -> None:
     consumer = Consumer({**settings, "enable.auto.commit": False, "session.timeout.ms": 10_000})
     consumer.subscribe(["t"])
     read: list[bytes] = []
-    deadline = time.monotonic() + 45
-    while len(read) < len(stored):
-        assert time.monotonic() < deadline, f"{len(read)} of {len(stored)} were read"
+    for _ in attempts(45, pause_s=0, failure=lambda: f"{len(read)} of {len(stored)} were read"):
+        if len(read) >= len(stored):
+            break
         messages = [one for one in consumer.consume(50, 0.5) if one.error() is None]
-        read += [one.value() for one in messages]
+        read.extend(one.value() for one in messages)
         if messages and len(read) <= 100:
             consumer.commit(asynchronous=False)
             if len(read) > 50:
@@ -74,14 +75,11 @@ def test_a_group_goes_on_where_it_had_committed(brokers: Brokers) -> None:
 
 def committed_by(consumer: Consumer) -> int:
     """What its group has committed; librdkafka does not look for a new coordinator by itself here."""
-    deadline = time.monotonic() + 30
-    while True:
+    for _ in attempts(30, pause_s=0.2):
         try:
             return int(consumer.committed([TopicPartition("t", 0)], timeout=20)[0].offset)
         except KafkaException as error:
             assert error.args[0].name() == "NOT_COORDINATOR", error
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
 
 
 @contextmanager
@@ -89,10 +87,11 @@ def consuming_again(settings: dict[str, str]) -> Iterator[bytes]:
     """The first record that another member of the group gets."""
     consumer = Consumer({**settings, "enable.auto.commit": False})
     consumer.subscribe(["t"])
-    deadline = time.monotonic() + 30
     try:
-        while (message := consumer.poll(0.5)) is None or message.error() is not None:
-            assert time.monotonic() < deadline
+        for _ in attempts(30):
+            message = consumer.poll(0.5)
+            if message is not None and message.error() is None:
+                break
         yield message.value()
     finally:
         consumer.close()

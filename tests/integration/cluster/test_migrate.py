@@ -15,6 +15,7 @@ from tests.integration import stored_queue
 from tests.integration.broker import BrokerProcess, environment, logmq
 from tests.integration.cluster import migrating
 from tests.integration.cluster.migrating import Place
+from tests.support.waiting import attempts
 
 from logmq.limits import GROUP_PARTITION_COUNT
 
@@ -39,9 +40,9 @@ def consume(broker: BrokerProcess, count: int) -> list[int]:
     try:
         consumer.subscribe(["orders"])
         found: list[int] = []
-        deadline = time.monotonic() + 30
-        while len(found) < count:
-            assert time.monotonic() < deadline, found
+        for _ in attempts(30, pause_s=0, failure=lambda: found):
+            if len(found) == count:
+                break
             message = consumer.poll(0.5)
             if message is not None and message.error() is None:
                 found.append(int(message.value()))
@@ -122,14 +123,11 @@ def test_a_killed_migration_resumes(place: Place) -> None:
             assert process.poll() is None, "it was through before it was killed"
             time.sleep(0.01)
         process.send_signal(signal.SIGKILL)
-    deadline = time.monotonic() + 20
-    while True:  # its lease has to end first
+    for _ in attempts(20, pause_s=0.5, failure="the lease of the killed command does not end"):
         code, printed = place.migrate("to-cluster")
-        if code == 0 or time.monotonic() > deadline:
+        if code == 0:
             break
         assert "running" in printed
-        time.sleep(0.5)
-    assert code == 0, printed
     with place.clustered() as broker:
         code, printed = logmq("topic", "list", "--server", address(broker), "--format", "json")
         assert [one["name"] for one in json.loads(printed)] == ["lines"]

@@ -14,6 +14,7 @@ from tests.integration.cluster.brokers import Brokers, await_rejoin
 from tests.integration.cluster.http_proxy import Fault, HttpProxy
 from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
+from tests.support.waiting import attempts
 
 from logmq.errors import StartupError
 from logmq.storage.cluster.fencing import CHECK_INTERVAL_S
@@ -24,7 +25,6 @@ from logmq.storage.objects.contract import ObjectMissing, Objects, ServiceTimeou
 
 @pytest.fixture
 def proxy(seaweed: Seaweed) -> Iterator[HttpProxy]:
-    seaweed.await_ready()
     with HttpProxy(seaweed.endpoint) as proxy:
         yield proxy
 
@@ -147,11 +147,12 @@ def test_an_idle_cluster_writes_nothing(brokers: Brokers, proxy: HttpProxy) -> N
     broker, _ = brokers.start_some(2)
     assert broker.ask(b"PRODUCE t one") == [b"OK 0"]
     time.sleep(CHECK_INTERVAL_S)  # the next listing finds the replaced catalogs, which are then deleted
-    deadline = time.monotonic() + 20
     before = -1
-    while before != (before := sum(proxy.requests.values())):
-        assert time.monotonic() < deadline, "it does not come to rest"
-        time.sleep(1.6)  # a checkpoint could have been due
+    for _ in attempts(20, pause_s=1.6, failure="it does not come to rest"):  # a checkpoint could have been due
+        count = sum(proxy.requests.values())
+        if count == before:
+            break
+        before = count
     time.sleep(2.5)
     assert sum(proxy.requests.values()) == before
 
@@ -173,11 +174,11 @@ def test_orphans_go_to_zero(brokers: Brokers, proxy: HttpProxy, monkeypatch: pyt
     for name, value in (brokers.variables | {"AWS_ENDPOINT": proxy.endpoint}).items():
         monkeypatch.setenv(name, value)
 
-    found, deadline = None, time.monotonic() + 20
-    while found != []:
-        assert time.monotonic() < deadline, found
+    found = None
+    for _ in attempts(20, pause_s=0.5, failure=lambda: found):  # noqa: B023
         with suppress(StartupError):  # not all have said yet what they need
             found = asyncio.run(orphans(brokers.cluster, brokers.objects, delete=False))
-        time.sleep(0.5)
+        if found == []:
+            break
     assert left.is_running()
     load.audit()

@@ -39,7 +39,6 @@ def nodes(networks: Networks, tmp_path_factory: pytest.TempPathFactory) -> Itera
 @pytest.fixture
 def brokers(networks: Networks, nodes: EtcdNodes, seaweed: Seaweed, tmp_path: Path) -> Iterator[Brokers]:
     """Not started yet; the object store is behind a proxy at an address that can be cut off."""
-    seaweed.await_ready()
     with ExitStack() as stack:
         proxy = stack.enter_context(HttpProxy(seaweed.endpoint, networks.address(OBJECTS)))
         variables = seaweed.variables | {"AWS_ENDPOINT": proxy.endpoint}

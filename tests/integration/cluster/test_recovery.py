@@ -91,7 +91,6 @@ def test_nothing_that_was_acknowledged_is_lost(tmp_path: Path, state: str) -> No
 @pytest.mark.needs("etcd")
 def test_clients_outlive_the_restore_of_a_backup(tmp_path: Path, seaweed: Seaweed) -> None:
     """A consumer that is ahead skips nothing, also after a later restart. An idempotent producer goes on."""
-    seaweed.await_ready()
     with (
         Etcd(tmp_path / "etcd") as etcd,
         Brokers(tmp_path, etcd.address, "s3://test/live", seaweed.variables) as brokers,

@@ -28,7 +28,6 @@ def own_etcd(tmp_path: Path) -> Iterator[Etcd]:
 @pytest.fixture
 def brokers(own_etcd: Etcd, seaweed: Seaweed, tmp_path: Path) -> Iterator[Brokers]:
     """On an etcd of the test's own and on S3."""
-    seaweed.await_ready()
     with Brokers(tmp_path, own_etcd.address, f"s3://test/{uuid4().hex}", seaweed.variables) as brokers:
         yield brokers
 

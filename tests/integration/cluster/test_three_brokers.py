@@ -8,7 +8,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 import urllib.error
 import urllib.request
 from collections import defaultdict
@@ -27,7 +26,7 @@ from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.integration.line_client import LineClient
 from tests.support.group_members import leave
-from tests.support.waiting import until
+from tests.support.waiting import attempts, until
 from tests.unit.protocols.kafka.kafka_session import decode_response, encode_request, metadata_fields
 from websockets.sync.client import connect
 
@@ -93,13 +92,12 @@ def assert_followed(port: int, elsewhere: int) -> None:
     sent: dict[int, bytes] = {}
     with LineClient(port, timeout_s=1) as client:
         client.send(b"FOLLOW text/3 latest\n")
-        deadline, followed = time.monotonic() + 30, None
-        while followed is None:
-            assert time.monotonic() < deadline, "nothing comes"
+        for _ in attempts(30, failure="nothing comes"):
             value = f"from-{port}-{len(sent)}"
             sent[int(answers(elsewhere, [f"PRODUCE text/3 {value}"])[0].split()[1])] = value.encode()
             with suppress(TimeoutError):
                 followed = client.message()
+                break
     assert followed in sent.items()
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
 import httpx
 import pytest
 from tests.integration.broker import BrokerProcess
+from tests.support.waiting import attempts
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
@@ -42,12 +42,12 @@ def start_consumer(broker: BrokerProcess, group: str, protocol: str, *topics: st
 def read(consumer: Any, count: int) -> list[tuple[str, int, bytes]]:
     """So many messages."""
     found: list[tuple[str, int, bytes]] = []
-    deadline = time.monotonic() + 30
-    while len(found) < count and time.monotonic() < deadline:
+    for _ in attempts(30, pause_s=0, failure=lambda: found):
         message = consumer.poll(0.5)
         if message is not None and message.error() is None:
             found.append((message.topic(), message.offset(), message.value()))
-    assert len(found) == count
+        if len(found) == count:
+            break
     return found
 
 

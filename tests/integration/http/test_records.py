@@ -12,6 +12,7 @@ import httpx
 import pytest
 from tests.integration.broker import MIB, BrokerProcess
 from tests.integration.http.raw_client import RawClient
+from tests.support.waiting import until
 
 LINE = b'{"value": "%s"}\n' % (b"x" * 1000)
 
@@ -83,9 +84,7 @@ def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http
         client.send(lines_request(name))
         for count in (1, 2, 3):
             client.send(chunk(LINE))
-            deadline = time.monotonic() + 20
-            while high_watermark(http, name) < count:
-                assert time.monotonic() < deadline, "the line was not stored"
+            until(lambda count=count: high_watermark(http, name) >= count, failure="the line was not stored")
         client.send(b"0\r\n\r\n")
         assert json.loads(client.answer().body)["count"] == 3
 
@@ -95,9 +94,7 @@ def test_disconnecting_in_the_middle_of_a_line(broker: BrokerProcess, http: http
     before = broker.output.text
     with RawClient(broker.port) as client:
         client.send(lines_request(name) + chunk(LINE * 3 + LINE[:50]))
-        deadline = time.monotonic() + 20
-        while high_watermark(http, name) < 3:
-            assert time.monotonic() < deadline, "the lines were not stored"
+        until(lambda: high_watermark(http, name) >= 3, failure="the lines were not stored")
     assert http.post(f"/topics/{name}/records", json={"value": "next"}).json()["offsets"][0]["offset"] == 3
     assert "Traceback" not in broker.output.text.removeprefix(before)
     assert "ERROR" not in broker.output.text.removeprefix(before)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 from typing import Any
 
 import httpx
 from confluent_kafka import Producer
 from tests.integration.broker import logmq
+from tests.support.waiting import attempts
 
 KEYS = [f"key-{number}" for number in range(20)]
 FLAGS = ("--retention-check-interval-ms=100ms", "--checkpoint-interval-ms=1s")
@@ -77,13 +77,13 @@ def check_compaction(table: Table) -> None:
     assert table.get("deleted")["value"] == "old"
     table.write(producer, ["kept"], "new")
     table.write(producer, ["deleted"], None)
-    deadline = time.monotonic() + 90
-    while "code" not in (deleted := table.get("deleted")):
+    for _ in attempts(pause_s=0.3):
+        deleted = table.get("deleted")
+        if "code" in deleted:
+            break
         assert (deleted["value"], table.get("kept")["value"]) == (None, "new")
-        assert time.monotonic() < deadline
         table.write(producer, KEYS, "more")
         assert table.values() == {"more"}
-        time.sleep(0.3)
     assert table.get("kept")["value"] == "new"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,7 @@ from confluent_kafka.admin import (
 )
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.kafka.clients import JARS
+from tests.support.waiting import attempts
 
 PASSWORD = "correct horse battery"
 
@@ -109,8 +109,7 @@ def read_by(broker: BrokerProcess, topic: str, group: str) -> Iterator[Any]:
     consumer = Consumer(login(broker, "alice", **settings))
     consumer.subscribe([topic])
     try:
-        deadline = time.monotonic() + 20
-        while time.monotonic() < deadline:
+        for _ in attempts(20, pause_s=0):
             message = consumer.poll(0.1)
             if message is not None:
                 yield message

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 from urllib.request import urlopen
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.integration.broker import BrokerProcess, logmq
+from tests.support.waiting import attempts
 
 _KEY_COUNT = 50
 _COUNT = 20_000
@@ -27,8 +27,7 @@ def _consume(port: int) -> dict[int, tuple[bytes, bytes]]:
     consumer = Consumer({"bootstrap.servers": f"127.0.0.1:{port}", "group.id": "g", "enable.partition.eof": True})
     consumer.assign([TopicPartition("t", 0, 0)])
     found: dict[int, tuple[bytes, bytes]] = {}
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
+    for _ in attempts(30, pause_s=0):
         message = consumer.poll(1)
         if message is not None and message.error() is None:
             found[message.offset()] = (message.key(), message.value())

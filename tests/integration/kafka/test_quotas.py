@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer
 from tests.integration.broker import BrokerProcess, environment
+from tests.support.waiting import attempts
 
 # kafka-python reads its schemas in a way that is on its way out
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -111,8 +112,9 @@ def test_producer_and_consumer_keep_to_their_rates(broker: BrokerProcess, topic_
     sizes = {"max.partition.fetch.bytes": PIECE_SIZE}
     consumer = Consumer(login(broker, statistics, **{"group.id": topic_name, "auto.offset.reset": "earliest", **sizes}))
     consumer.subscribe([topic_name])
-    deadline = time.monotonic() + 60
-    while len(times) < COUNT and time.monotonic() < deadline:
+    for _ in attempts(60, pause_s=0):
+        if len(times) == COUNT:
+            break
         message = consumer.poll(1)
         if message is not None:
             assert message.error() is None

@@ -15,17 +15,16 @@ from dataclasses import dataclass, field
 
 from tests.simulation.cluster.machine import CONFIG
 from tests.simulation.cluster.world import World
+from tests.support.brokers import core_on
 from tests.support.clocks import SplitClock
 from tests.unit.protocols.kafka.kafka_session import HeldBroker, Stage, fetch_fields
 from tests.unit.storage.cluster.brokers import Broker, settled
 
-from logmq.broker.broker import BrokerCore
 from logmq.checksum import crc32c
 from logmq.limits import CLUSTER_BLOCK_OBJECTS, CLUSTER_PAGE_ENTRIES, CLUSTER_TAIL_EXTENTS
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.intake import Intake
 from logmq.records import frames
-from logmq.security.security import Security
 from logmq.storage.cluster.formats import Extent, Page, PagedIndex, Totals, encode_page, lane_of
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.paging import page_of
@@ -188,11 +187,9 @@ async def serving(world: World) -> AsyncIterator[Stage]:
     """A broker with empty caches, for clients."""
     broker = await started(world, "serving")
     clock = SplitClock()
-    core = await BrokerCore.start(broker.member.meta, broker.member.store, CONFIG, clock)
-    security = await Security.open(broker.member.meta, CONFIG, clock)
-    intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
-    yield Stage(HeldBroker(core), security, CONFIG, clock, intake)
-    await core.stop()
+    async with core_on(broker.member.meta, broker.member.store, CONFIG, clock) as core:
+        intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
+        yield Stage(HeldBroker(core.broker), core.security, CONFIG, clock, intake)
     broker.crash()
 
 

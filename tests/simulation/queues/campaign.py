@@ -14,6 +14,7 @@ from tests.simulation.disk import PowerCut, SimulatedDisk
 from tests.simulation.interleaving import scheduler
 from tests.simulation.interleaving.brokers import Cluster
 from tests.simulation.queues.clients import GROUP, TOPIC, Clients, SteppingClock
+from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.queues import job_list, queue, state_log
@@ -92,8 +93,7 @@ class _Machine:
         self._ended_s = self.clock.monotonic()
 
     async def _open(self, meta: SqliteMeta) -> LocalStore:
-        specs = [spec for topic in await meta.topics() for spec in specs_of(topic)]
-        return LocalStore.open(self._disk, specs, _CONFIG, self.clock, lambda error: None)
+        return await store_on(self._disk, meta, _CONFIG, self.clock)
 
     async def _disturb(self, faults: Faults) -> None:
         random = self._random

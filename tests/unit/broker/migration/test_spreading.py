@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from tests.support.brokers import core_on
 from tests.support.clocks import MovedClock
 from tests.unit.broker.migration.interrupting import Interrupted, after, nothing
 from tests.unit.broker.migration.sides import ClusterSide, LocalSide, plain, put, topic
 from tests.unit.broker.queues.rig import TOPIC, Rig
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.offsets import CommittedOffsets
 from logmq.broker.migration.migration import LostRange, Migration
@@ -45,13 +45,11 @@ def cluster(directory: LocalSide) -> ClusterSide:
 
 @asynccontextmanager
 async def running(location: Location) -> AsyncIterator[Rig]:
-    async with location.open() as side:
+    async with location.open() as side, core_on(side.meta, side.store, Config(), location.clock) as core:
         rig = Rig()
-        rig.broker, rig.clock = await BrokerCore.start(side.meta, side.store, Config(), location.clock), location.clock
-        try:
-            yield rig
-        finally:
-            await rig.broker.stop()
+        rig.broker = core.broker
+        rig.clock = location.clock
+        yield rig
 
 
 async def migrate(

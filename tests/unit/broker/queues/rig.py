@@ -13,6 +13,7 @@ import pytest
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.interleaving import scheduler
 from tests.simulation.interleaving.brokers import Cluster
+from tests.support.brokers import store_on
 from tests.support.clocks import LoopClock
 
 from logmq.broker.broker import BrokerCore
@@ -24,11 +25,9 @@ from logmq.config import Config, SyncMode
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.storage.calls import all_stored
-from logmq.storage.engine import specs_of
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import META
 from logmq.storage.local.recovery.found_topics import find_topics
-from logmq.storage.local.store import LocalStore
 from logmq.testing.faults import Faults, with_faults
 from logmq.wire.jobs import Ack, JobId, Outcome, QueueReport, TakeRequest
 
@@ -127,8 +126,7 @@ class SingleRig(Rig):
         self.meta = SqliteMeta(directory, Config(sync=SyncMode("never")), self.clock)
 
     async def start(self) -> None:
-        specs = [spec for topic in await self.meta.topics() for spec in specs_of(topic)]
-        self.store = LocalStore.open(self.disk, specs, self.config, self.clock, lambda error: None)
+        self.store = await store_on(self.disk, self.meta, self.config, self.clock)
         self.broker = await BrokerCore.start(self.meta, with_faults(self.store, self.faults), self.config, self.clock)
 
     async def stop(self) -> None:

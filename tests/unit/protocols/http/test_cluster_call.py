@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, cast
 
@@ -9,12 +10,11 @@ import httpx
 import pytest
 from tests.contract.stores import Bench, append
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.support.brokers import core_on
 from tests.support.exposition import Exposition
-from tests.support.security import no_security
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.storage.cluster.brokers import opened
 
-from logmq.broker.broker import BrokerCore
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.protocols.http.app import make_app
@@ -37,12 +37,14 @@ async def test_a_broker_on_local_files_is_in_no_cluster(http: HttpStage) -> None
     assert (await http.client.get("/broker")).json()["cluster"] is None
 
 
-async def client_of(store: ClusterStore, leadership: Leadership) -> httpx.AsyncClient:
+@asynccontextmanager
+async def client_of(store: ClusterStore, leadership: Leadership):
     config = Config()
     meta = ClusterMeta(leadership.keys, leadership.incarnation, leadership.alive, config, SYSTEM_CLOCK)
-    broker = await BrokerCore.start(meta, store, config, SYSTEM_CLOCK)
-    app = cast(Any, make_app(HttpContext(broker, no_security(), config, SYSTEM_CLOCK)))
-    return httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://localhost")
+    async with core_on(meta, store, config, SYSTEM_CLOCK) as core:
+        app = cast(Any, make_app(HttpContext(core.broker, core.security, config, SYSTEM_CLOCK)))
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://localhost") as client:
+            yield client
 
 
 async def test_cluster_member_describes_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -59,7 +61,7 @@ async def test_cluster_member_describes_the_cluster(monkeypatch: pytest.MonkeyPa
         await store.append([append(spec.partition, b"x" * 96)])
     await store.maintenance.checkpoint()
     await store.append([append(spec.partition, b"x" * 96)])
-    async with await client_of(store, store.leadership) as client:
+    async with client_of(store, store.leadership) as client:
         found = (await client.get("/cluster")).json()
         assert [(one["incarnation"], one["lane_count"]) for one in found["brokers"]] == [("a", 64), ("b", 0)]
         assert [one["lane"] for one in found["lanes"]] == list(range(64))

@@ -19,7 +19,9 @@ from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 from tests.unit.protocols.http.live_session import Event, events_of
 from websockets.asyncio.client import connect
+from websockets.client import ClientProtocol
 from websockets.exceptions import ConnectionClosed, InvalidStatus
+from websockets.uri import parse_uri
 
 STREAM = "/topics/{}/stream"
 CLOSE = b"\x88\x0a\x03\xf0too slow"
@@ -313,3 +315,24 @@ def test_websocket_that_does_not_read_is_closed(tmp_path: Path) -> None:
                     assert producer.line().startswith(b"OK")
             broker.output.wait_for("too slow")
             assert drain(client.socket, until=CLOSE).endswith(CLOSE)
+
+
+@pytest.mark.parametrize(("before", "code"), [(b"", 1009), (b"\x81\x00", 1002)], ids=["too large", "unmasked"])
+def test_a_client_that_is_still_sending_gets_the_close_code(broker: BrokerProcess, before: bytes, code: int) -> None:
+    """The broker discards the rest of a 40 MiB frame instead of resetting the connection, and sends no more records."""
+    records = f"http://127.0.0.1:{broker.port}/topics/refused-frames/records"
+    httpx.post(records, content=b"creates the topic").raise_for_status()
+    client = ClientProtocol(parse_uri("ws://localhost/topics/refused-frames/stream"))
+    client.send_request(client.connect())
+
+    with socket.create_connection(("127.0.0.1", broker.port), timeout=20) as connection:
+        connection.sendall(b"".join(client.data_to_send()))
+        client.receive_data(connection.recv(KIB))
+        size = 40 * MIB
+        connection.sendall(before + b"\x82\xff" + size.to_bytes(8, "big") + bytes(4))  # a header and its mask
+        connection.sendall(bytes(size))
+        httpx.post(records, content=b"too late").raise_for_status()
+        while data := connection.recv(KIB):
+            assert b"too late" not in data
+            client.receive_data(data)
+    assert client.close_rcvd.code == code

@@ -56,6 +56,9 @@ async def test_invalid_utf8_closes_the_websocket(client):
     client.send_text(b"\xff")
     await client.exchange()
     assert client.close_rcvd.code == 1007
+    assert client.transport.ended
+    assert not client.transport.is_closing(), "that would reset the connection if the client is still sending"
+    client.session.time.advance(HTTP_SOCKET_CLOSE_TIME_MAX_S)
     assert client.transport.is_closing()
 
 

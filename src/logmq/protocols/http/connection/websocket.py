@@ -98,7 +98,9 @@ class SocketConnection(asyncio.Protocol):
             except UnicodeDecodeError:
                 self._protocol.fail(CloseCode.INVALID_DATA, "a text message is not UTF-8")
 
-        if self.writable.is_set() or self._protocol.state is not State.OPEN:
+        if was_open and self._protocol.state is not State.OPEN and self._protocol.close_rcvd is None:
+            self._close_after_bad_input()
+        elif self.writable.is_set() or self._protocol.state is not State.OPEN:
             self._flush()
         elif pongs := self._protocol.data_to_send():
             # They would pile up for a client that does not read. The last one is enough (RFC 6455, 5.5.3).
@@ -111,7 +113,7 @@ class SocketConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         """End the backpressure."""
         self.writable.set()
-        if self._held_pong and self._is_open():
+        if self._held_pong and self.is_open():
             self._write(self._held_pong)
             self._held_pong = b""
 
@@ -122,7 +124,7 @@ class SocketConnection(asyncio.Protocol):
 
     def close(self, code: int, reason: str) -> None:
         """Close after all pending data. A client that does not read or answer it is dropped after a while."""
-        if self._is_open():
+        if self.is_open():
             self._protocol.send_close(code, reason)
             self._set_reading(True)
             self._set_timer(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
@@ -151,7 +153,7 @@ class SocketConnection(asyncio.Protocol):
     async def _send(self, message: Message) -> None:
         """Carry out one of the ASGI messages that LogMQ's handlers use. Does nothing once the WebSocket is closing."""
         await self.writable.wait()
-        if not self._is_open():
+        if not self.is_open():
             return
 
         match message["type"]:
@@ -213,6 +215,17 @@ class SocketConnection(asyncio.Protocol):
             else:  # the protocol's signal to end the connection
                 self._end()
 
+    def _close_after_bad_input(self) -> None:
+        """Send the close frame, and let the protocol discard all input until the client closes too.
+
+        The client may still be sending. Closing now would reset the connection before it has read the reason.
+        """
+        self._write(b"".join(self._protocol.data_to_send()))
+        if self.transport.can_write_eof() and not self.transport.is_closing():  # TLS cannot
+            self.transport.write_eof()
+        self._set_reading(True)
+        self._set_timer(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
+
     def _refuse(self, response: Response) -> None:
         self._write(response.serialize())
         self._end()
@@ -226,7 +239,8 @@ class SocketConnection(asyncio.Protocol):
             self._set_timer(HTTP_SOCKET_CLOSE_TIME_MAX_S, self.transport.abort)
             self.transport.close()
 
-    def _is_open(self) -> bool:
+    def is_open(self) -> bool:
+        """Whether frames may still be sent."""
         return self._protocol.state is State.OPEN and not self.transport.is_closing()
 
     def _set_reading(self, is_reading: bool) -> None:
@@ -257,6 +271,11 @@ class SocketOutput(HttpOutput):
         super().__init__(connection.transport, connection.writable.wait)
         self._connection = connection
 
+    def write(self, data: bytes) -> None:
+        """Send whole frames, unless the close frame has been sent. Never waits."""
+        if self._connection.is_open():
+            self._transport.write(data)
+
     def close(self, code: int, reason: str) -> None:
-        """See `SocketConnection.close`."""
+        """Close the WebSocket after all pending data."""
         self._connection.close(code, reason)

@@ -11,6 +11,7 @@ import os
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import Context, copy_context
 
 from logmq.threads import unpatched
 
@@ -24,11 +25,12 @@ class _Relay:
     """Passes records to the handlers, in order, on a thread that runs while there are any."""
 
     def __init__(self) -> None:
-        self._pending: deque[logging.LogRecord] = deque(maxlen=_PENDING_MAX)
+        self._pending: deque[tuple[logging.LogRecord, Context]] = deque(maxlen=_PENDING_MAX)
+        """Each with the context in which it was logged, where error trackers keep their state."""
         self._is_running = unpatched("allocate_lock")()
 
     def add(self, record: logging.LogRecord) -> None:
-        self._pending.append(record)
+        self._pending.append((record, copy_context()))
         if self._is_running.acquire(False):
             ended = unpatched("allocate_lock")()
             ended.acquire()
@@ -45,8 +47,8 @@ class _Relay:
         while True:
             try:
                 while self._pending:
-                    record = self._pending.popleft()
-                    logging.getLogger(record.name).callHandlers(record)
+                    record, context = self._pending.popleft()
+                    context.run(logging.getLogger(record.name).callHandlers, record)
             finally:
                 self._is_running.release()
             if not (self._pending and self._is_running.acquire(False)):

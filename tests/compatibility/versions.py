@@ -21,7 +21,7 @@ RESOLUTIONS = {"lowest": "lowest-direct", "newest": "highest"}
 
 TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
-    "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "time-machine",
+    "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "sentry-sdk", "time-machine",
 )  # fmt: skip
 UNLOCKED_TOOLS = ("django>=5.2", "httpx>=0.28", "numpy>=2")
 """Their versions depend on the interpreter or on LogMQ's dependencies."""

@@ -6,7 +6,7 @@ import traceback
 
 import pytest
 
-from logmq.api.jobs.reasons import reason_text
+from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
 from logmq.limits import JOB_REASON_SIZE_MAX
 
 
@@ -46,4 +46,23 @@ def test_the_summary_and_the_innermost_frames_always_fit(depth: int, message: st
     assert first.startswith("ValueError: ")
     assert second == "Traceback (most recent call last):"
     assert "    raise ValueError(message)" in rest
-    assert depth < 100 or rest[0] == "  ..."
+    assert rest[0].endswith("in raised")
+    assert depth < 100 or "  ..." in rest
+
+
+def test_a_long_chain_keeps_its_root_cause_and_the_last_frames() -> None:
+    error = raised(3, "the root cause")
+    for number in range(50):
+        cause = error
+        error = raised(3, f"wrapper {number}")
+        error.__cause__ = cause
+    reason = reason_text(error)
+    assert len(reason) <= JOB_REASON_SIZE_MAX
+    for part in ("ValueError: the root cause", "ValueError: wrapper 48", "in raised", "in innermost"):
+        assert part in reason
+
+
+def test_a_program_that_is_installed_as_a_package_keeps_its_frame() -> None:
+    packages = ["framework"] * 30 + ["shop"] + ["driver"] * 30
+    frames = [f'  File "/venv/site-packages/{package}/a.py", line 1, in call\n    call()\n' for package in packages]
+    assert "/shop/" in with_traceback("KeyError", [TRACEBACK_TITLE, *frames, "KeyError\n"])

@@ -10,6 +10,7 @@ from typing import Any, NoReturn, TypeVar
 import msgspec
 
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
+from logmq.api.jobs import sentry
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.state import Hold, WorkPlan
 from logmq.api.jobs.worker import JobWorker
@@ -204,5 +205,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
 
 
 def log_failure(hold: Hold, error: BaseException) -> None:
-    """Log the exception with which an attempt has failed."""
+    """Log the exception with which an attempt has failed, and report it to Sentry."""
+    sentry.capture(error)
     _log.error("%s failed in attempt %d of %d", hold, hold.attempt, hold.attempts_max, exc_info=error)

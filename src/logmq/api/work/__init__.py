@@ -2,6 +2,7 @@
 
 options.py       checks the arguments
 dispatcher.py    takes jobs for the free slots, enforces time limits, and stops gracefully
+calls.py         calls the handler
 threads.py       the executor that calls a function on threads
 tasks.py         the executor that calls a coroutine function in tasks
 signals.py       SIGTERM and Ctrl-C

@@ -10,12 +10,15 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import copy_context
 from math import inf
 
 from logmq.api.jobs.handles import WorkerHandle, log_failure
-from logmq.api.jobs.reasons import TRACEBACK_TITLE, reason_text, with_traceback
+from logmq.api.jobs.reasons import reason_text, with_stack
+from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
+from logmq.api.work.calls import drop_worker_frames
 from logmq.api.work.options import WorkOptions, WrongHandler
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.log_relay import logger
@@ -66,6 +69,8 @@ class Dispatcher:
     def __init__(self, handle: WorkerHandle, options: WorkOptions, executor: Executor) -> None:
         self.error: BaseException | None = None
         """What `work` has to raise."""
+        self.context = copy_context()
+        """That of the caller of `work`. A callback may run in the context of whichever job has caused it."""
         self._handle = handle
         self._worker = handle.worker
         self._options = options
@@ -217,12 +222,13 @@ class Dispatcher:
             return
         if (timer := self._running[hold]) is not None:
             timer.cancel()
-        self._running[hold] = asyncio.get_running_loop().call_later(delay_s, on_expiry, hold)
+        loop = asyncio.get_running_loop()
+        self._running[hold] = loop.call_later(delay_s, on_expiry, hold, context=self.context.copy())
 
     def decide(self, hold: Hold, error: BaseException | None) -> None:
         """Set the outcome of a job whose handler has returned or raised, unless it has one. For any thread."""
-        if error is not None and error.__traceback__ is not None:
-            error.__traceback__ = error.__traceback__.tb_next  # without the executor's frame
+        if error is not None:
+            drop_worker_frames(error)
         if hold.given_up_because:
             if not isinstance(error, asyncio.CancelledError):
                 why = hold.given_up_because
@@ -266,10 +272,11 @@ class Dispatcher:
 
     def _abandon_overdue(self, hold: Hold) -> None:
         why = f"exceeded the time limit of {self._options.time_limit_s:g} s"
-        reason = with_traceback(f"TimeoutError: the job {why}", [TRACEBACK_TITLE, *self._executor.stack(hold)])
-        self._abandon(hold, Outcome.RETRY, reason, f"it had {why}")
+        error = with_stack(TimeoutError(f"the job {why}"), self._executor.stack(hold))
+        self._abandon(hold, Outcome.RETRY, reason_text(error), f"it had {why}")
         if hold.given_up_because:
-            _log.error("%s failed in attempt %d of %d\n%s", hold, hold.attempt, hold.attempts_max, reason)
+            with job_scope(hold):
+                log_failure(hold, error)
             if self._options.raise_errors:
                 self.fail(TimeoutError(f"{hold} {why}"))
         if len(self._abandoned) == 2 * self._options.concurrency:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.reasons import awaited_frames
+from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
+from logmq.api.work import calls
 from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.options import WorkOptions, WrongHandler, check_handler, wrong_handler
+from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
@@ -62,35 +63,32 @@ class TaskExecutor(Executor):
     def start(self, hold: Hold) -> None:
         """Call the handler in a new task."""
         self._dispatcher.start_time_limit(hold)
-        task = self._tasks[hold] = asyncio.create_task(self._call(hold))
+        task = self._tasks[hold] = asyncio.create_task(self._call(hold), context=self._dispatcher.context.copy())
         task.add_done_callback(partial(self._on_done, hold))
 
     def stack(self, hold: Hold) -> list[str]:
         """The frames of the coroutines that the job's task awaits."""
-        return awaited_frames(self._tasks[hold])
+        return awaited_frames(self._tasks[hold])[1:]  # without `await_handler`
 
     def cancel(self, hold: Hold) -> None:
         """Cancel the job's task."""
         self._tasks[hold].cancel()
 
     async def _call(self, hold: Hold) -> None:
-        try:
-            job = self._handle.job(AsyncJob, hold, self._codecs[hold.topic])
-            if job is not None:
-                result = self._handler(job)
-                if not inspect.isawaitable(result):
-                    raise wrong_handler(self._handler, is_async_wanted=True)
-                await result
-        except GeneratorExit:  # the event loop has gone
-            raise
-        except BaseException as error:
-            is_ending = self._caller is not None and self._caller.cancelling()  # `asyncio.run` cancels all tasks
-            if is_ending and isinstance(error, asyncio.CancelledError):
-                hold.decide(Outcome.RETURN)
+        with job_scope(hold):
+            try:
+                if (job := self._handle.job(AsyncJob, hold, self._codecs[hold.topic])) is not None:
+                    await calls.await_handler(self._handler, job)
+            except GeneratorExit:  # the event loop has gone
+                raise
+            except BaseException as error:
+                is_ending = self._caller is not None and self._caller.cancelling()  # `asyncio.run` cancels all tasks
+                if is_ending and isinstance(error, asyncio.CancelledError):
+                    hold.decide(Outcome.RETURN)
+                else:
+                    self._dispatcher.decide(hold, error)
             else:
-                self._dispatcher.decide(hold, error)
-        else:
-            self._dispatcher.decide(hold, None)
+                self._dispatcher.decide(hold, None)
 
     def _on_done(self, hold: Hold, _: object) -> None:
         """A task that was cancelled before it had started has left its job undecided."""

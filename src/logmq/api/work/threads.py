@@ -7,22 +7,24 @@ gevent they are greenlets of the caller. They are daemons, since a stuck one mus
 from __future__ import annotations
 
 import asyncio
-import inspect
 import sys
 import threading
 import traceback
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.blocking import Job, ThreadHandle
+from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
+from logmq.api.work import calls
 from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.options import WorkOptions, check_handler, wrong_handler
+from logmq.api.work.options import WorkOptions, check_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
 
@@ -125,7 +127,8 @@ class ThreadExecutor(Executor):
             return []
         frames = list(traceback.walk_stack(top))
         depth = next((depth for depth, (frame, _) in enumerate(frames) if frame is caller), 0)
-        return traceback.StackSummary.extract(reversed(frames[:depth])).format()
+        shown = [(frame, line) for frame, line in reversed(frames[:depth]) if not calls.is_worker_frame(frame)]
+        return traceback.StackSummary.extract(shown).format()
 
     def time_out(self, hold: Hold) -> float:
         """Call the job's timeout handler, if it has one. Python has no safe way to stop a thread."""
@@ -165,7 +168,7 @@ class ThreadExecutor(Executor):
         with suppress(ClientClosed):
             while (hold := self._next(hold)) is not None:
                 if not hold.given_up_because:
-                    self._call(hold)
+                    copy_context().run(self._call, hold)
 
     def _next(self, finished: Hold | None) -> Hold | None:
         """Report the end of a job, and wait for the next one."""
@@ -183,14 +186,13 @@ class ThreadExecutor(Executor):
 
     def _call(self, hold: Hold) -> None:
         self._callers[hold] = threading.get_ident(), sys._getframe()
-        try:
-            job = self._handle.job(Job, hold, self._codecs[hold.topic])
-            if job is not None and inspect.iscoroutine(result := self._handler(job)):
-                result.close()
-                raise wrong_handler(self._handler, is_async_wanted=False)
-        except BaseException as error:
-            self._dispatcher.decide(hold, error)
-        else:
-            self._dispatcher.decide(hold, None)
-        finally:
-            del self._callers[hold]
+        with job_scope(hold):
+            try:
+                if (job := self._handle.job(Job, hold, self._codecs[hold.topic])) is not None:
+                    calls.call_handler(self._handler, job)
+            except BaseException as error:
+                self._dispatcher.decide(hold, error)
+            else:
+                self._dispatcher.decide(hold, None)
+            finally:
+                del self._callers[hold]

@@ -1,0 +1,112 @@
+"""What the owner of a failed job gets to see, and what a job inherits from earlier ones."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import Any
+
+import httpx
+import pytest
+from tests.integration.python.programs import output_of
+from tests.integration.python.queues import filled
+
+from logmq.testing import Broker
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+def test_the_reason_has_the_handlers_frames_and_the_causes(broker: Broker, name: str) -> None:
+    def fetch() -> None:
+        with socket.socket() as refusing:
+            refusing.bind(("127.0.0.1", 0))
+            httpx.get(f"http://127.0.0.1:{refusing.getsockname()[1]}", trust_env=False, verify=False)
+
+    def deliver(_: object) -> None:
+        fetch()
+
+    topic, queue = filled(broker, name, b"a", max_attempts=1)
+    topic.work(deliver, name, timeout=0)
+    reason = queue.list_jobs("dead")[0].error
+    for part in ("in deliver", "in fetch", "\nhttpcore.ConnectError", "direct cause", "\nhttpx.ConnectError"):
+        assert part in reason
+
+
+async def test_stop_iteration_in_an_async_handler_has_a_traceback(broker: Broker, name: str) -> None:
+    async def deliver(_: object) -> None:
+        next(iter([]))
+
+    _, queue = filled(broker, name, b"a", max_attempts=1)
+    await broker.aio.topic(name).work(deliver, name, timeout=0)
+    assert "in deliver\n    next(iter([]))" in queue.list_jobs("dead")[0].error
+
+
+@pytest.mark.parametrize("kind", ["threads", "tasks"])
+def test_a_job_does_not_see_the_context_variables_of_an_earlier_one(broker: Broker, name: str, kind: str) -> None:
+    user = ContextVar("user", default=b"nobody")
+    seen = []
+
+    def handle(job: Any) -> None:
+        seen.append(user.get())
+        user.set(job.value)
+
+    async def handle_async(job: Any) -> None:
+        handle(job)
+        await job.done(wait=False)
+
+    topic, _ = filled(broker, name, b"ada", b"bob", b"eve")
+    if kind == "threads":
+        topic.work(handle, name, timeout=0)
+    else:
+        asyncio.run(broker.aio.topic(name).work(handle_async, name, timeout=0))
+    assert seen == [b"nobody"] * 3
+
+
+SENTRY_PROGRAM = """
+    import sys; sys.modules["eventlet"] = None  # sentry-sdk 2 would import it, which warns
+    import asyncio, json, logging, multiprocessing, time, logmq, sentry_sdk
+    class Printer(sentry_sdk.transport.Transport):
+        def capture_envelope(self, envelope):
+            if event := envelope.get_event():
+                print(json.dumps([event["exception"]["values"][-1]["type"], event.get("user"), event.get("tags")]))
+    sentry_sdk.init("http://key@127.0.0.1/1", transport=Printer, auto_enabling_integrations=False)
+    sentry_sdk.set_tag("app", "shop")
+    logging.getLogger().addHandler(logging.NullHandler())
+    multiprocessing.set_start_method("fork")
+    def handle(job):
+        if job.value == b"hang":
+            time.sleep(600)
+        if job.value == b"ada":
+            sentry_sdk.set_user(dict(id="ada"))
+            sentry_sdk.set_tag("plan", "free")
+        raise KeyError
+    async def handle_async(job):
+        await asyncio.sleep(600 * (job.value == b"hang"))
+        handle(job)
+    name = "{name}"
+    options = dict(timeout=0, time_limit=2)
+    {call}
+"""
+SENTRY_CALLS = {
+    "threads": "logmq.Client().topic(name).work(handle, name, **options)",
+    "tasks": "asyncio.run(logmq.AsyncClient().topic(name).work(handle_async, name, **options))",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SENTRY_CALLS)
+def test_sentry_gets_each_failure_once_with_only_its_own_user(broker: Broker, name: str, kind: str) -> None:
+    filled(broker, name, b"ada", b"anonymous", b"hang", max_attempts=1)
+    output = output_of(SENTRY_PROGRAM.format(name=name, call=SENTRY_CALLS[kind]), broker)
+    assert list(map(json.loads, output.splitlines())) == [
+        ["KeyError", {"id": "ada"}, {"app": "shop", "plan": "free"}],
+        ["KeyError", None, {"app": "shop"}],
+        ["TimeoutError", None, {"app": "shop"}],
+    ]

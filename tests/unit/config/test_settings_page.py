@@ -21,8 +21,9 @@ def table(heading: str) -> list[list[str]]:
 
 
 def cells(setting: Setting[Any]) -> list[str]:
-    """What the page says of a setting. It shows only once how times and sizes are written."""
-    takes = re.sub(r",? such as (100ms, 30s, 10m or 7d|4096, 64MB or 1GiB)", "", setting.kind.allowed)
+    """What the page says of a setting. It says only once how times, sizes and absent limits are written."""
+    takes = re.sub(r",? such as (100ms, 30s, 10m or 7d|500ms, 30s or 10m|4096, 64MB or 1GiB)", "", setting.kind.allowed)
+    takes = re.sub(r"^a whole number from |^one of | for no limit$", "", takes)
     return [f"`{setting.name}`", f"`{setting.default_text}`", takes, setting.meaning]
 
 

@@ -745,6 +745,12 @@ JOURNAL_FILE_COUNT_MAX = 4
 CHECKPOINT_COMMITS_MAX = 50_000
 """Commits after which a checkpoint is due in any case: recovery replays about 100,000 a second."""
 
+RECENT_COMMITS_SIZE = 2 * MIB
+"""Memory for the newest commits of all logs that have waiting readers: about a second of single small messages."""
+
+RECENT_COMMIT_SIZE_MAX = 64 * KIB
+"""A larger commit is not kept in memory, since copying it costs about as much as reading it from the page cache."""
+
 INDEX_INTERVAL = 16 * KIB
 """Log bytes between two index entries of 40 bytes (0.25 %). A random read scans at most this much, and damage is
 located to within this much."""

@@ -37,6 +37,7 @@ _MAGIC_POSITION = 16
 _PLACE = struct.Struct(">q")
 _LENGTH = _EPOCH = _DELTA = struct.Struct(">i")
 _HEAD = struct.Struct(">qii")
+_EXTENT = struct.Struct(">qi11xi")
 _CRC = struct.Struct(">I")
 _COPIED_SIZE_MAX = 4096
 """Up to this size a copy costs less than a view."""
@@ -127,10 +128,29 @@ def headers(data: Octets) -> Iterator[tuple[int, BatchHeader]]:
     end = len(data)
     while position + HEADER_SIZE <= end:
         header = header_at(data, position)
-        if header.length < HEADER_SIZE - LENGTH_SIZE or position + header.size > end:
+        size = LENGTH_SIZE + header.length
+        if size < HEADER_SIZE or position + size > end:
             return
         yield position, header
-        position += header.size
+        position += size
+
+
+def seek(data: Octets, offset_count: int) -> tuple[int, int]:
+    """See `Codec.seek`. It may pass hundreds of small batches for one read, so it makes no headers."""
+    position = 0
+    offset = 0
+    end = len(data)
+    first_offset = int.from_bytes(data[: _PLACE.size], signed=True)
+    while position + HEADER_SIZE <= end:
+        base_offset, length, last_offset_delta = _EXTENT.unpack_from(data, position)
+        size = LENGTH_SIZE + length
+        if size < HEADER_SIZE or position + size > end:
+            break
+        offset = base_offset + last_offset_delta + 1 - first_offset
+        if offset > offset_count:
+            return position, base_offset - first_offset
+        position += size
+    return position, offset
 
 
 def matches_checksum(data: Octets, position: int) -> bool:

@@ -121,15 +121,7 @@ class BatchCodec:
 
     def seek(self, data: bytes, offset_count: int) -> tuple[int, int]:
         """The batch that holds the record, or the first one after it."""
-        first_offset: int | None = None
-        position = offset = 0
-        for start, header in batches.headers(data):
-            first_offset = header.base_offset if first_offset is None else first_offset
-            if header.next_offset - first_offset > offset_count:
-                return start, header.base_offset - first_offset
-            position = start + header.size
-            offset = header.next_offset - first_offset
-        return position, offset
+        return batches.seek(data, offset_count)
 
 
 CODECS: Mapping[Format, Codec] = {Format.PLAIN: PlainCodec(), Format.BATCH: BatchCodec()}

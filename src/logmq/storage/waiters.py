@@ -14,10 +14,10 @@ class Waiters:
     """Futures by partition, each completed when one of its partitions grows beyond the offset given for it."""
 
     def __init__(self) -> None:
-        self._by_partition: dict[TopicPartition, dict[asyncio.Future[None], int]] = {}
+        self._by_partition: dict[TopicPartition, dict[asyncio.Future[bool], int]] = {}
         self.partitions = self._by_partition.keys()
         """Those that somebody waits for, as a live view."""
-        self._uncommitted: set[asyncio.Future[None]] = set()
+        self._uncommitted: set[asyncio.Future[bool]] = set()
         """Those that count records of undecided transactions."""
 
     def __bool__(self) -> bool:
@@ -33,23 +33,26 @@ class Waiters:
 
         Raises: the error with which `fail` is called for any of them.
         """
-        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[bool] = loop.create_future()
         for partition, offset in offsets.items():
             self._by_partition.setdefault(partition, {})[future] = offset
         if uncommitted:
             self._uncommitted.add(future)
+        timer = None
+        if timeout_s is not None:
+            timer = loop.call_later(timeout_s, set_outcome, future, False, None)
+
         try:
-            async with asyncio.timeout(timeout_s):  # wait_for may swallow a cancellation before Python 3.12
-                await future
-        except TimeoutError:
-            return False
+            return await future
         finally:
+            if timer is not None:
+                timer.cancel()
             self._uncommitted.discard(future)
             for partition in offsets:
                 self._forget(partition, future)
-        return True
 
-    def _forget(self, partition: TopicPartition, future: asyncio.Future[None]) -> None:
+    def _forget(self, partition: TopicPartition, future: asyncio.Future[bool]) -> None:
         waiting = self._by_partition.get(partition, {})
         waiting.pop(future, None)
         if not waiting:
@@ -59,7 +62,7 @@ class Waiters:
         """Complete the futures that waited for the partition to grow to `stable_end` or, uncommitted, further."""
         for future, offset in self._by_partition.get(partition, {}).items():
             if stable_end > offset or (high_watermark > offset and future in self._uncommitted):
-                set_outcome(future, None, None)
+                set_outcome(future, True, None)
 
     def fail(self, partition: TopicPartition, error: LogMQError) -> None:
         """Fail all futures that wait for the partition: it will never grow again."""

@@ -254,6 +254,7 @@ class Commits:
         if failed:
             placed = self._without(failed, placed, timestamp_ms, atomic=atomic)
         for group, place in placed:
+            group.log.keep_recent(place)
             self._count_stored(group, place, timestamp_ms)
 
     def _without(

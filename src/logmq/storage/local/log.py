@@ -18,12 +18,14 @@ from msgspec import Struct
 
 from logmq.checksum import crc32c
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
+from logmq.limits import RECENT_COMMIT_SIZE_MAX
 from logmq.model import Bounds, Format, Octets
 from logmq.records.codec import CODECS
 from logmq.storage.engine import Append, Chunk, LogSpec
 from logmq.storage.local.files import File, Files
 from logmq.storage.local.index import IndexDamaged, IndexEntry, encode_header
 from logmq.storage.local.opened import OpenFiles
+from logmq.storage.local.recent import RecentCommits
 from logmq.storage.local.refusal import NO_SPACE
 from logmq.storage.local.replacements import Replacements
 from logmq.storage.local.segment import Segment
@@ -77,6 +79,7 @@ class PartitionLog:
         "last_append_ms",
         "log_start_offset",
         "producers",
+        "recent",
         "replacements",
         "sealed_size",
         "segments",
@@ -105,6 +108,8 @@ class PartitionLog:
         self.freed_size = 0
         """Bytes that trimming and compaction have taken away since the log was opened."""
         self.replacements = Replacements()
+        self.recent: RecentCommits | None = None
+        """Where its newest commits are kept, once a reader has waited at its end."""
         self.index_changes = 0
         """Counted up before existing entries of an index are changed, so that a backup copies them again."""
 
@@ -118,9 +123,11 @@ class PartitionLog:
         position = self.tail.end.position
         if position and position + size > self.spec.segment_size_max_bytes:
             self.roll()
-        segment, tail = self.segments[-1], self.tail
+        segment = self.segments[-1]
+        tail = self.tail
         file = self.dirty.get(segment) or segment.file
-        before, before_ms = tail.end, self.last_append_ms
+        before = tail.end
+        before_ms = self.last_append_ms
         buffers, self.last_append_ms = self._move_tail(appends, size, timestamp_ms, leader_epoch)
         return PlacedAppends(self, segment, file, before, before_ms, tail.end, buffers, size)
 
@@ -133,6 +140,16 @@ class PartitionLog:
         self.dirty[placed.segment] = placed.file  # first, so that a checkpoint syncs half a write and its undoing too
         placed.file.write_at(placed.before.position, placed.buffers)
 
+    def keep_recent(self, placed: PlacedAppends) -> None:
+        """Keep what was written in memory, if the log has followers. It must not be undone afterwards."""
+        if self.recent is None or placed.size > RECENT_COMMIT_SIZE_MAX or placed.after.offset == placed.before.offset:
+            return
+        end = placed.after
+        mark = IndexEntry(end.offset, end.position, self.last_append_ms, end.crc)
+        data = b"".join(placed.buffers)  # a copy of any buffer that a connection will use again
+        chunk = Chunk(placed.before.offset, end.offset, data, (mark,), self.spec.format)
+        self.recent.add(placed.segment, chunk, has_boundary=end.since != placed.before.since)
+
     def latest_ms(self, timestamp_ms: int) -> int:
         """The time under which to index records of this time. It never goes back, so that the index can be searched.
 
@@ -141,20 +158,25 @@ class PartitionLog:
         """
         if self.spec.format is _BATCH and not self.tail.end.position:
             return max(0, timestamp_ms)  # a batch may have been stored with -1 for no time
-        return timestamp_ms if timestamp_ms > self.last_append_ms else self.last_append_ms
+        if timestamp_ms > self.last_append_ms:
+            return timestamp_ms
+        return self.last_append_ms
 
     def _move_tail(
         self, appends: Sequence[Append], size: int, timestamp_ms: int, leader_epoch: int
     ) -> tuple[list[Octets], int]:
         """Move the tail over appends; returns their bytes as they are stored, and the time to index them under."""
-        tail, place, latest_ms = self.tail, self.codec.place, -1
+        tail = self.tail
+        place = self.codec.place
+        latest_ms = -1
         for append in appends:
             time_ms = timestamp_ms if append.timestamp_ms is None else append.timestamp_ms
             latest_ms = time_ms if time_ms > latest_ms else latest_ms
         latest_ms = self.latest_ms(timestamp_ms if latest_ms < 0 else latest_ms)
         # Many small appends cost less together: one checksum, one buffer to write.
         is_joined = len(appends) > 1 and not tail.reaches_boundary(size)
-        buffers, offset = [], tail.end.offset
+        buffers = []
+        offset = tail.end.offset
         for append in appends:
             buffers.append(data := place(append.data, append.starts, offset, leader_epoch))
             offset += append.offset_count
@@ -203,7 +225,8 @@ class PartitionLog:
         Durability: none before a checkpoint, which must follow at once, since the journal does not record this.
         Raises: OSError.
         """
-        tail, segment = self.tail, self.segments[-1]
+        tail = self.tail
+        segment = self.segments[-1]
         file = self.dirty.get(segment) or segment.file
         file.write_at(tail.position, [_NO_RECORD])
         self.dirty[segment] = file
@@ -267,7 +290,8 @@ class PartitionLog:
     def bounds(self) -> Bounds:
         """The readable range."""
         end = self.committed.offset
-        start, transactions = min(self.log_start_offset, end), self.transactions
+        start = min(self.log_start_offset, end)
+        transactions = self.transactions
         if transactions is None:
             return Bounds(start, end, end, 0)
         return Bounds(start, end, max(start, transactions.stable_end(end)), 0, transactions.hidden_at_end(end))
@@ -275,8 +299,24 @@ class PartitionLog:
     @property
     def stable_end(self) -> int:
         """Where readers must stop, as the next record is not committed or not decided."""
-        end, transactions = self.committed.offset, self.transactions
-        return end if transactions is None else max(self.log_start_offset, transactions.stable_end(end))
+        end = self.committed.offset
+        transactions = self.transactions
+        if transactions is None:
+            return end
+        return max(self.log_start_offset, transactions.stable_end(end))
+
+    def read_recent(self, offset: int, size_max: int, *, uncommitted: bool) -> Chunk | None:
+        """The records from `offset` to the end, if they are in memory and the reader may see some of them."""
+        if self.recent is None:
+            return None
+        chunk = self.recent.read(self.segments[-1], offset, self.committed.offset, size_max)
+        transactions = self.transactions  # only now, so that it has every transaction in the chunk
+        if chunk is None or offset < self.log_start_offset:
+            return None
+        if transactions is None or uncommitted:
+            return chunk
+        chunk = transactions.visible(chunk)
+        return chunk if chunk.data else None
 
     def read_visible(self, offset: int, size_max: int, *, may_wait: bool) -> Chunk | None:
         """As `read`, without markers and what belongs to undecided or aborted transactions."""
@@ -300,7 +340,8 @@ class PartitionLog:
 
         Raises: OffsetOutOfRange, Damaged, IndexDamaged, OSError.
         """
-        committed, segments = self.committed, self.segments
+        committed = self.committed
+        segments = self.segments
         if offset >= committed.offset:
             return Chunk(committed.offset, committed.offset, b"")
         if offset < self.log_start_offset:
@@ -315,14 +356,16 @@ class PartitionLog:
             boundaries = _up_to(boundaries, committed, self.last_append_ms)
         if len(boundaries) < 2:
             raise self._unreachable(offset, boundaries[0], segment)
-        first, size = boundaries[0], boundaries[-1].position - boundaries[0].position
+        first = boundaries[0]
+        size = boundaries[-1].position - boundaries[0].position
         file = segment.file
         data = file.read_at(first.position, size) if may_wait else file.read_cached_at(first.position, size)
         if data is None:
             return None
         last = self._check(data, boundaries)
         size = last.position - first.position
-        skipped, skipped_count = 0, 0
+        skipped = 0
+        skipped_count = 0
         if first.offset < offset:
             interval = data[: boundaries[1].position - first.position]
             skipped, skipped_count = self.codec.seek(interval, offset - first.offset)
@@ -356,7 +399,8 @@ class PartitionLog:
 
     def find_timestamp(self, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`. Raises: IndexDamaged, OSError."""
-        committed, segments = self.committed, self.segments
+        committed = self.committed
+        segments = self.segments
         found = committed.offset
         for segment in segments:
             number = segment.index.find_timestamp(timestamp_ms)

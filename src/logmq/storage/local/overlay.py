@@ -25,7 +25,8 @@ class _Change:
         below = b"" if self.below is None else self.below.read_at(position, min(size, max(0, self.kept - position)))
         data = bytearray(below.ljust(size, b"\0"))
         for start, piece in self.written:
-            first, end = max(start, position), min(start + len(piece), position + size)
+            first = max(start, position)
+            end = min(start + len(piece), position + size)
             if first < end:
                 data[first - position : end - position] = piece[first - start : end - start]
         return bytes(data)

@@ -48,6 +48,7 @@ from logmq.storage.local.log import LogState, PartitionLog, create_segment
 from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import index_name, log_name, parse_segment, stored_partition
+from logmq.storage.local.recent import RecentCommits
 from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
@@ -100,6 +101,7 @@ class LocalStore:
         self._waiting_calls = 0
         self._capacity: asyncio.Future[None] | None = None
         self._waiters = Waiters()
+        self._recent = RecentCommits()
         self._gate = Gate(self.append, config.append_queue_size_bytes)
         self._recovered = recovered
         self._clock = clock
@@ -195,7 +197,8 @@ class LocalStore:
             for partition in {one.partition for call in calls for one in call.appends if one.partition in awaited}:
                 self._wake(partition)
         if self._capacity is not None and self._waiting_bytes < self._config.append_queue_size_bytes:
-            capacity, self._capacity = self._capacity, None
+            capacity = self._capacity
+            self._capacity = None
             set_outcome(capacity, None, None)
         if self._journal.retired or self._journal.commit - self._checkpointer.last_commit > CHECKPOINT_COMMITS_MAX:
             self._maintenance.begin_checkpoint()
@@ -215,7 +218,8 @@ class LocalStore:
         for partition in self._waiters:
             self._waiters.fail(partition, self._failure)
         if self._capacity is not None:
-            capacity, self._capacity = self._capacity, None
+            capacity = self._capacity
+            self._capacity = None
             set_outcome(capacity, None, None)
         if first:
             self._maintenance.stop()
@@ -244,12 +248,14 @@ class LocalStore:
     ) -> Chunk | None:
         """See `Records.read_nowait`."""
         log = self._find(partition)
-        try:
-            chunk = log.replacements.read_nowait(
-                lambda: gaps.read(self._find(partition), offset, size_max, may_wait=False, uncommitted=uncommitted)
-            )
-        except (IndexDamaged, OSError):
-            return None  # `read` handles it
+        chunk = log.read_recent(offset, size_max, uncommitted=uncommitted)
+        if chunk is None:
+            try:
+                chunk = log.replacements.read_nowait(
+                    lambda: gaps.read(self._find(partition), offset, size_max, may_wait=False, uncommitted=uncommitted)
+                )
+            except (IndexDamaged, OSError):
+                return None  # `read` handles it
         if chunk is not None:
             self.metrics.reads += 1
             self.metrics.read_bytes += len(chunk.data)
@@ -295,6 +301,7 @@ class LocalStore:
             log = self._find(partition)
             if log.committed.offset > offset and (uncommitted or log.stable_end > offset):
                 return True
+            log.recent = self._recent
         if self._failure is not None:
             raise self._failure
         return await self._waiters.wait_any(offsets, timeout_s, uncommitted=uncommitted)
@@ -306,7 +313,8 @@ class LocalStore:
     def statistics(self, partition: TopicPartition) -> LogStatistics:
         """See `Records.statistics`."""
         log = self._find(partition)
-        size, last_append_ms = log.size(), log.last_append_ms or None
+        size = log.size()
+        last_append_ms = log.last_append_ms or None
         has_transactions = log.transactions is not None
         return LogStatistics(size, len(log.segments), last_append_ms, size + log.freed_size, has_transactions)
 
@@ -457,7 +465,9 @@ class LocalStore:
     def aborted(self, partition: TopicPartition, offset: int, end: int) -> list[Aborted]:
         """See `Records.aborted`."""
         transactions = self._find(partition).transactions
-        return [] if transactions is None else transactions.aborted_in(offset, end)
+        if transactions is None:
+            return []
+        return transactions.aborted_in(offset, end)
 
     async def producers(self, partition: TopicPartition) -> list[ActiveProducer]:
         """See `Records.producers`."""

@@ -6,6 +6,7 @@ That is not the difference of two offsets if they count bytes, or if compaction 
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import cache, partial
 
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window
@@ -28,11 +29,13 @@ class Backlog:
         self._logs = queue.context.logs
         self._densities: dict[int, float] = {}
         """The unread messages per offset, for the partitions in which that has been measured."""
+        self.partition = cache(partial(TopicPartition, queue.state.topic))
+        """Returns the partition with an index. Each job needs it several times."""
 
     def bounds(self, index: int) -> Bounds | None:
         """Those of a partition; None if another broker leads it and has not been asked yet."""
         try:
-            return self._logs.records.bounds(TopicPartition(self._queue.state.topic, index))
+            return self._logs.records.bounds(self.partition(index))
         except NotLeader:
             return None
 

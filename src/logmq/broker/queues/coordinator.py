@@ -101,7 +101,8 @@ class QueueCoordinator:
         if entry is not None and is_lost:
             state = await self._start_again(*key, state, entry)
         assert state is not None
-        recovery, version = Recovery(state, self.log, self._context), state.version
+        recovery = Recovery(state, self.log, self._context)
+        version = state.version
         if is_lost or self.log.damage is not None:
             cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
             recovery.problems["state"] = f"finished jobs may run again: the queue's stored state {cause}"
@@ -185,7 +186,8 @@ class QueueCoordinator:
             return served
 
     async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
-        logs, context = self._logs, self._context
+        logs = self._logs
+        context = self._context
         if len(self._registry) >= QUEUE_COUNT_MAX:
             raise TooManyQueues(QUEUE_COUNT_MAX)
         with suppress(UnknownGroup):
@@ -234,7 +236,8 @@ class QueueCoordinator:
         await self._logs.refresh_bounds(topic.partitions())
 
         async def start_of(partition: TopicPartition) -> int:
-            bounds, offset = self._logs.records.bounds(partition), -1
+            bounds = self._logs.records.bounds(partition)
+            offset = -1
             if settings.start == "earliest":
                 offset = bounds.log_start_offset
             elif settings.start != "latest":
@@ -398,7 +401,8 @@ class QueueCoordinator:
 
     def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
         """None if the queue's copy is up to date. A cluster needs none, as it cannot lose Meta alone."""
-        old, values = state.settings, dict(self._context.group_settings.own(state.group))
+        old = state.settings
+        values = dict(self._context.group_settings.own(state.group))
         if not self._logs.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
             return None
         known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
@@ -474,7 +478,8 @@ class QueueCoordinator:
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
         """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
-        handout, needs_commit = Handout(request), not self._logs.alone
+        handout = Handout(request)
+        needs_commit = not self._logs.alone
         try:
             for served in sorted(queues, key=_SERVED_TURN) if len(queues) > 1 else queues:
                 if handout.is_full:

@@ -33,7 +33,7 @@ from logmq.errors import (
     UnreadableBatch,
 )
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
-from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
+from logmq.model import Bounds, Format, TopicMetadata
 from logmq.records.records import BatchRecord
 from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
@@ -49,7 +49,7 @@ _READ_AHEAD_MIN = 1_000
 """For each partition, however many there are."""
 _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
-"""A queue without workers reads its topic this often at most, rather than after every commit."""
+"""While no worker waits, a queue reads new messages this often, rather than after every commit."""
 _KEYS_AT_ONCE = 500
 _IDS_AT_ONCE = 20_000
 """Deduplication ids that are forgotten in one step."""
@@ -151,6 +151,8 @@ class Intake:
                 await self.refresh()
         indexes = range(queue.topic().partition_count) if partitions is None else partitions
         behind = self._behind(indexes)
+        if not behind:
+            return
         ends = {index: self.backlog.end_of(bounds) for index in behind if (bounds := self.backlog.bounds(index))}
         while behind:
             await self._read(behind)
@@ -170,7 +172,9 @@ class Intake:
         elif self._watch is not None and len(self._watch[1]) == topic.partition_count:
             self._catch_up_end_s = None
             return
-        lookahead, now_s, ends = self._lookahead, self._clock.monotonic(), {}
+        lookahead = self._lookahead
+        now_s = self._clock.monotonic()
+        ends = {}
         for index in range(topic.partition_count) if partitions is None else partitions:
             if (bounds := self.backlog.bounds(index)) and lookahead.position(index) < self.backlog.end_of(bounds):
                 ends[index] = self.backlog.end_of(bounds)
@@ -189,7 +193,8 @@ class Intake:
 
     async def _catch_up(self, index: int, end: int, *, may_read: bool) -> bool:
         """Read or search one chunk. Returns whether there is more to do before the offset `end`."""
-        lookahead, start = self._lookahead, self._position(index)
+        lookahead = self._lookahead
+        start = self._position(index)
         if not lookahead.must_read(index):
             start = lookahead.position(index)
             await lookahead.search(index, end)
@@ -254,7 +259,8 @@ class Intake:
             await asyncio.sleep(0)
 
     async def _read_some_keys(self, index: int, order: KeyOrder, unread: Range, read_messages: ReadMessages) -> None:
-        queue, jobs = self._queue, self._state.partitions[index]
+        queue = self._queue
+        jobs = self._state.partitions[index]
         lists = jobs.ready, jobs.blocked, jobs.delayed
         offsets = [offset for offset in jobs.running if unread.start <= offset < unread.end]
         offsets += [offset for waiting in lists for offset in waiting.offsets_in(*unread, _KEYS_AT_ONCE)]
@@ -277,42 +283,49 @@ class Intake:
     # -- in the background -------------------------------------------------------------------------------------------
 
     async def _follow(self) -> None:
+        loop = asyncio.get_running_loop()
+        read_s = float("-inf")
         while True:
-            if self._is_idle():
-                async with self._queue.context.reader.idle_turns:
-                    await asyncio.sleep(0)
             try:
                 indexes = self._followed(self._queue.topic())
-                if behind := self._behind(indexes):
-                    await self._read(behind)
-                    await asyncio.sleep(_IDLE_PAUSE_S if self._is_idle() and not self._behind(behind) else 0)
-                else:
-                    await self._wait(indexes)
+                if not self._behind(indexes):
+                    if not await self._wait(indexes):
+                        continue
+                    if not self._queue.waiters and (pause_s := read_s + _IDLE_PAUSE_S - loop.time()) > 0:
+                        await self._wait([], pause_s)  # a worker that starts to wait interrupts this
+                        continue
+
+                if not self._queue.waiters:
+                    async with self._queue.context.reader.idle_turns:
+                        await asyncio.sleep(0)
+                await self._read(indexes)
+                read_s = loop.time()
+                await asyncio.sleep(0)
             except LogMQError:
                 await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
 
-    def _is_idle(self) -> bool:
-        return not self._queue.waiters and self._clock.monotonic() > self._taken_s + _IDLE_AFTER_S
-
-    async def _wait(self, indexes: list[int]) -> None:
-        cursors = {TopicPartition(self._state.topic, index): self._state.partitions[index].cursor for index in indexes}
+    async def _wait(self, indexes: list[int], timeout_s: float | None = None) -> bool:
+        """Wait for new messages in these partitions. Returns False after the timeout or an interruption."""
+        cursors = {self.backlog.partition(index): self._state.partitions[index].cursor for index in indexes}
         uncommitted = self._queue.settings.reads_uncommitted
         try:
-            async with asyncio.timeout(None) as timeout:
+            async with asyncio.timeout(timeout_s) as timeout:
                 self._watch = timeout, indexes, uncommitted
                 if cursors:
                     await self._logs.records.wait_any(cursors, None, uncommitted=uncommitted)
                 else:
                     await asyncio.get_running_loop().create_future()
         except TimeoutError:
-            pass
+            return False
         finally:
             self._watch = None
+        return True
 
     def watch_again(self) -> None:
         """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
-        indexes = self._followed(self._queue.topic())
-        if self._watch is not None and self._watch[1:] != (indexes, self._queue.settings.reads_uncommitted):
+        topic = self._queue.topic()
+        uncommitted = self._queue.settings.reads_uncommitted
+        if self._watch is not None and self._watch[1:] != (self._followed(topic), uncommitted):
             self._interrupt()
 
     def restart(self) -> None:
@@ -324,13 +337,14 @@ class Intake:
         self._interrupt()
 
     def _interrupt(self) -> None:
-        if self._watch is not None:
+        if self._watch is not None and not self._watch[0].expired():
             self._watch[0].reschedule(0)
-            self._watch = None
+        self._watch = None
 
     def tidy(self) -> None:
         """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
-        topic, state = self._queue.topic(), self._state
+        topic = self._queue.topic()
+        state = self._state
         self.watch_again()
         self.held_back.tidy()
         self.isolation.release()
@@ -380,12 +394,16 @@ class Intake:
             raise failure
 
     def _planned(self, index: int) -> PlannedRead:
-        return PlannedRead(TopicPartition(self._state.topic, index), self._position(index), READ_SIZE)
+        return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)
 
     async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
-        queue, jobs, bounds = self._queue, self._state.partitions[index], self.backlog.bounds(index)
-        unread, reader = self._damage.unread(index), queue.context.reader
-        cursor, uncommitted = unread.start, queue.settings.reads_uncommitted
+        queue = self._queue
+        jobs = self._state.partitions[index]
+        bounds = self.backlog.bounds(index)
+        unread = self._damage.unread(index)
+        reader = queue.context.reader
+        cursor = unread.start
+        uncommitted = queue.settings.reads_uncommitted
         try:
             window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted)
         except Damaged as error:
@@ -405,7 +423,7 @@ class Intake:
             end = max(cursor, next_offset)
             if end == cursor and bounds is not None and topic.format is Format.PLAIN:
                 end = max(cursor, self.backlog.end_of(bounds))  # the cursor was set into the middle of the last frame
-            anchors = self._anchors(index, window) if next_offset == window.chunk.next_offset else None
+            anchors = self._anchors(index, window, bounds) if next_offset == window.chunk.next_offset else None
             id_count = len(self._state.dedup_ids)
             self._enter(self._progress(index, unread, end, anchors), found)
             if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
@@ -433,18 +451,22 @@ class Intake:
             self._queue.log.change(Scanned(self._state.number, index, damaged.end, gaps=gaps))
         self._damage.report()
 
-    def _anchors(self, index: int, window: Window) -> list[Anchor] | None:
+    def _anchors(self, index: int, window: Window, bounds: Bounds | None) -> list[Anchor] | None:
         """The partition's anchors after this chunk. The early one is replaced when its message has been deleted."""
         latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
         if latest is None:
             return None
-        start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
+        start = bounds.log_start_offset if bounds else 0
         kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
         return [kept[0] if kept else window.anchor(0) or latest, latest]
 
     def _enter(self, progress: Scanned, found: list[Found]) -> None:
-        queue, index, now_ms = self._queue, progress.partition, self._clock.now_ms()
-        ready, delayed, messages = Columns(), Columns(), list[Message]()
+        queue = self._queue
+        index = progress.partition
+        now_ms = self._clock.now_ms()
+        ready = Columns()
+        delayed = Columns()
+        messages = list[Message]()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
         arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0

@@ -302,13 +302,11 @@ class Queue:
 
     def _available(self, partitions: Collection[int] | None) -> int:
         """How many ready jobs the limits on each partition let run."""
-        return sum(
-            [
-                min(jobs.ready.count, self._capacity_of(jobs))
-                for index, jobs in self.state.partitions.items()
-                if jobs.ready.count and (partitions is None or index in partitions)
-            ]
-        )
+        count = 0
+        for index, jobs in self.state.partitions.items():
+            if jobs.ready.count and (partitions is None or index in partitions):
+                count += min(jobs.ready.count, self._capacity_of(jobs))
+        return count
 
     def _capacity_of(self, jobs: PartitionState) -> int:
         """How many more jobs may run in a partition."""
@@ -322,8 +320,10 @@ class Queue:
             return
         lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
         wanted = self._available(None) + lacks_keys  # a take reads the keys
+        if not wanted:
+            return
         if (available := min(wanted, self.capacity())) <= 0:
-            if wanted and self._rate is not None and (wait_s := self._rate.wait_s()):
+            if self._rate is not None and (wait_s := self._rate.wait_s()):
                 self._set_timer(max(_TIMER_MIN_S, wait_s))
             return
         woken = []

@@ -294,6 +294,9 @@ class JobReader:
         chunk = self._records.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
         if chunk is None:
             chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
+        known = self._find((topic.id, index), offset)
+        if known is not None and known.chunk == chunk:  # another queue has just read the same new messages
+            return known
         return Window(topic, chunk, self._positions)
 
     async def select(

@@ -1,0 +1,38 @@
+"""What a queue does for each new message, with and without a waiting worker. Time is virtual."""
+
+from __future__ import annotations
+
+import asyncio
+
+from tests.unit.broker.queues.rig import Rig, on_one_broker
+
+
+@on_one_broker
+async def test_a_queue_with_busy_workers_reads_many_commits_at_once(rig: Rig) -> None:
+    await rig.create()
+    await rig.send(b"first")
+    await rig.take()
+    metrics = rig.broker.led.metrics
+    reads_before = metrics.reads
+
+    for _ in range(40):
+        await rig.send(b"more")
+        await asyncio.sleep(0.001)
+
+    assert metrics.reads - reads_before <= 4
+    assert await rig.values() == [b"more"] * 40
+
+
+@on_one_broker
+async def test_a_worker_that_starts_to_wait_ends_the_pause(rig: Rig) -> None:
+    await rig.create()
+    await rig.take()
+    for _ in range(3):
+        await rig.send(b"early")
+        await asyncio.sleep(0.001)
+    await rig.values()
+    waiting = asyncio.create_task(rig.values(wait_ms=1000))
+    await asyncio.sleep(0.001)
+
+    await rig.send(b"awaited")
+    assert await asyncio.wait_for(waiting, 0.005) == [b"awaited"]

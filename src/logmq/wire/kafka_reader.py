@@ -61,6 +61,9 @@ class KafkaReader:
         """An unsigned number of up to five bytes."""
         number = 0
         try:
+            if (byte := self.data[self.position]) < 0x80:  # nearly all have one byte
+                self.position += 1
+                return byte
             for shift in _VARINT_SHIFTS:
                 byte = self.data[self.position]
                 self.position += 1

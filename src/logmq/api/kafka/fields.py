@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import groupby
 from struct import Struct
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -22,6 +23,10 @@ class FieldCodec(NamedTuple):
 
     write: Callable[[Any], bytes]
     read: Callable[[KafkaReader], Any]
+    layout: str = ""
+    """Its format for the module `struct`, if it has a fixed size."""
+    constant: bytes | None = None
+    """Its bytes, if they are the same in every request."""
 
 
 def response_reader(data: bytes) -> KafkaReader:
@@ -33,7 +38,7 @@ def response_reader(data: bytes) -> KafkaReader:
 
 def _fixed(layout: str) -> FieldCodec:
     packing = Struct(f">{layout}")
-    return FieldCodec(packing.pack, lambda reader: reader.unpack(packing)[0])
+    return FieldCodec(packing.pack, lambda reader: reader.unpack(packing)[0], layout)
 
 
 BOOL, INT8, INT16, INT32, INT64, UUID = map(_fixed, ("?", "b", "h", "i", "q", "16s"))
@@ -50,7 +55,7 @@ def array(item: FieldCodec) -> FieldCodec:
 def always(field: FieldCodec, value: object) -> FieldCodec:
     """A field of a request that has the same value every time, so that callers leave it out."""
     encoded = field.write(value)
-    return FieldCodec(lambda _: encoded, field.read)
+    return FieldCodec(lambda _: encoded, field.read, field.layout, encoded)
 
 
 def nullable(field: FieldCodec) -> FieldCodec:
@@ -60,18 +65,38 @@ def nullable(field: FieldCodec) -> FieldCodec:
 
 def structure(**fields: FieldCodec) -> FieldCodec:
     """Named fields in order. A field that is missing from the dict is written as null."""
-    writers = [(name, field.write) for name, field in fields.items()]
-    readers = [(name, field.read) for name, field in fields.items()]
+    template = [*[field.constant or b"" for field in fields.values()], _NO_TAGS]
+    writers = [(place, name, field.write) for place, (name, field) in enumerate(fields.items()) if not field.constant]
+    readers = _readers(list(fields.values()))
 
     def write(values: dict[str, Any]) -> bytes:
-        return b"".join([*[write_field(values.get(name)) for name, write_field in writers], _NO_TAGS])
+        parts = template.copy()
+        for place, name, write_field in writers:
+            parts[place] = write_field(values.get(name))
+        return b"".join(parts)
 
     def read(reader: KafkaReader) -> SimpleNamespace:
-        found = SimpleNamespace()
-        values = found.__dict__
-        for name, read_field in readers:
-            values[name] = read_field(reader)
+        values: list[Any] = []
+        for step in readers:
+            if isinstance(step, Struct):
+                values += reader.unpack(step)
+            else:
+                values.append(step(reader))
         reader.skip_tags()
+
+        found = SimpleNamespace()
+        found.__dict__.update(zip(fields, values, strict=True))
         return found
 
     return FieldCodec(write, read)
+
+
+def _readers(fields: list[FieldCodec]) -> list[Struct | Callable[[KafkaReader], Any]]:
+    """The steps that read these fields. Neighbors of a fixed size are read in one."""
+    steps: list[Struct | Callable[[KafkaReader], Any]] = []
+    for is_fixed, run in groupby(fields, key=lambda field: bool(field.layout)):
+        if is_fixed:
+            steps.append(Struct(">" + "".join([field.layout for field in run])))
+        else:
+            steps += [field.read for field in run]
+    return steps

@@ -8,7 +8,7 @@ match `api.py`.
 mypy infers `object` for the items of an array that is passed straight to a generic function such as `in_turns`. Assign
 the array to a variable of type `Sequence[item type]` first; the item types follow their request below.
 
-Produce is decoded by hand, in `produce_request.py`; ShareFetch and ShareAcknowledge in `share_messages.py`.
+The most frequent requests are decoded by hand, in `produce_request.py`, `fetch_request.py` and `share_messages.py`.
 """
 
 from kio.schema.add_offsets_to_txn.v0 import request as add_offsets_to_txn_v0
@@ -70,8 +70,6 @@ from kio.schema.elect_leaders.v0 import request as elect_leaders_v0
 from kio.schema.elect_leaders.v2 import request as elect_leaders_v2
 from kio.schema.end_txn.v0 import request as end_txn_v0
 from kio.schema.end_txn.v5 import request as end_txn_v5
-from kio.schema.fetch.v4 import request as fetch_v4
-from kio.schema.fetch.v18 import request as fetch_v18
 from kio.schema.find_coordinator.v0 import request as find_coordinator_v0
 from kio.schema.find_coordinator.v6 import request as find_coordinator_v6
 from kio.schema.heartbeat.v0 import request as heartbeat_v0
@@ -114,8 +112,6 @@ from kio.schema.txn_offset_commit.v5 import request as txn_offset_commit_v5
 from kio.schema.write_txn_markers.v1 import request as write_txn_markers_v1
 from kio.schema.write_txn_markers.v2 import request as write_txn_markers_v2
 
-Fetch = fetch_v4.FetchRequest | fetch_v18.FetchRequest
-FetchTopic = fetch_v4.FetchTopic | fetch_v18.FetchTopic
 ListOffsets = list_offsets_v1.ListOffsetsRequest | list_offsets_v11.ListOffsetsRequest
 ListOffsetsTopic = list_offsets_v1.ListOffsetsTopic | list_offsets_v11.ListOffsetsTopic
 ListOffsetsPartition = list_offsets_v1.ListOffsetsPartition | list_offsets_v11.ListOffsetsPartition

@@ -1,0 +1,106 @@
+"""Decodes the body of a Fetch request by hand. A consumer that keeps up sends one for each message.
+
+replica id i32 (before v15) | wait i32 | min bytes i32 | max bytes i32 | isolation level i8
+| session id i32, session epoch i32 (v7+) | topics array: name string (id, 16 bytes, from v13 on)
+  | partitions array: index i32 | leader epoch i32 (v9+) | offset i64 | last fetched epoch i32 (v12+)
+    | log start offset i64 (v5+) | max bytes i32 | tags (v12+)
+  | tags (v12+)
+| forgotten topics array (v7+): name or id | array of i32 | tags (v12+)
+| rack string (v11+) | tags (v12+)
+"""
+
+from __future__ import annotations
+
+import struct
+from functools import cache
+
+from msgspec import Struct
+
+from logmq.limits import KAFKA_REQUEST_ITEMS_MAX
+from logmq.protocols.kafka.framing import Frame
+from logmq.protocols.kafka.messages import MalformedKafkaRequest
+from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
+
+FLEXIBLE_SINCE = 12
+_ID = struct.Struct("16s")
+
+
+class FetchPartition(Struct, frozen=True):
+    """What a client wants of one partition. `epoch` is the leader epoch that it knows, -1 for any."""
+
+    index: int
+    epoch: int
+    offset: int
+    size_max: int
+
+
+class FetchTopic(Struct, frozen=True):
+    """The partitions of one topic."""
+
+    name_or_id: str | bytes
+    partitions: list[FetchPartition]
+
+
+class FetchRequest(Struct, frozen=True):
+    """The fields that matter to a broker without replicas and fetch sessions."""
+
+    topics: list[FetchTopic]
+    wait_ms: int
+    size_min: int
+    size_max: int
+    isolation_level: int
+    session_epoch: int = -1
+
+
+def read_fetch(frame: Frame) -> FetchRequest:
+    """Decode the request in a frame. Raises: MalformedKafkaRequest."""
+    reader = KafkaReader(frame.data, frame.position, KAFKA_REQUEST_ITEMS_MAX, flexible=frame.version >= FLEXIBLE_SINCE)
+    try:
+        return _read_request(reader, frame.version)
+    except MalformedMessage as error:
+        raise MalformedKafkaRequest(f"Fetch version {frame.version}: {error}") from error
+
+
+@cache
+def _layouts(version: int) -> tuple[struct.Struct, struct.Struct]:
+    """The fixed fields of the request and of a partition. Those that are not needed are padding."""
+    replica = "4x" if version < 15 else ""
+    session = "4x i" if version >= 7 else ""
+    epoch = "i" if version >= 9 else ""
+    last_epoch = "4x" if version >= 12 else ""
+    log_start = "8x" if version >= 5 else ""
+    return struct.Struct(f">{replica} i i i b {session}"), struct.Struct(f">i {epoch} q {last_epoch} {log_start} i")
+
+
+def _read_request(reader: KafkaReader, version: int) -> FetchRequest:
+    head_layout, partition_layout = _layouts(version)
+    request = FetchRequest([], *reader.unpack(head_layout))
+
+    for _ in reader.array(nullable=False):
+        topic = FetchTopic(_read_name_or_id(reader, version), [])
+        for _ in reader.array(nullable=False):
+            fields = reader.unpack(partition_layout)
+            if version < 9:
+                fields = (fields[0], -1, *fields[1:])
+            topic.partitions.append(FetchPartition(*fields))
+            reader.skip_tags()
+        reader.skip_tags()
+        request.topics.append(topic)
+
+    # The rest is not used, but a request without it is malformed.
+    if version >= 7:
+        for _ in reader.array(nullable=False):
+            _read_name_or_id(reader, version)
+            reader.skip(4 * len(reader.array(nullable=False)))
+            reader.skip_tags()
+    if version >= 11:
+        reader.string()
+    reader.skip_tags()
+    return request
+
+
+def _read_name_or_id(reader: KafkaReader, version: int) -> str | bytes:
+    name_or_id: str | bytes | None = reader.unpack(_ID)[0] if version >= 13 else reader.string()
+    if name_or_id is None:
+        raise MalformedMessage("a topic has no name")
+    return name_or_id

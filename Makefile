@@ -132,16 +132,16 @@ clean: ## Remove what was built, never ./data
 # The stamp files record which dependencies are installed, so pip runs again only when their lists have changed. The package
 # is installed in editable mode, so changes to the sources take effect at once. The pip that comes with Python 3.11 takes twice
 # as long as a current one for the many packages of the extras, and most of their modules are never imported, so not compiled.
-$(VENV)/.installed: EXTRAS :=
+$(VENV)/.installed: EXTRAS := [registry]
 $(VENV)/.installed-dev: EXTRAS := [dev]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
 $(VENV)/.installed-dev $(VENV)/.installed-bench: requirements-dev.txt
 
 $(VENV)/.installed $(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
-	@$(if $(EXTRAS),$(BIN)/python -m pip install --quiet --no-compile --upgrade pip)
+	@$(if $(findstring dev,$(EXTRAS)),$(BIN)/python -m pip install --quiet --no-compile --upgrade pip)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check \
-		$(if $(EXTRAS),--no-compile --constraint requirements-dev.txt) --editable '.$(EXTRAS)'
+		$(if $(findstring dev,$(EXTRAS)),--no-compile --constraint requirements-dev.txt) --editable '.$(EXTRAS)'
 	@touch $@
 
 # Also runs if the interpreter of an old environment no longer exists, because the link to it is then broken.

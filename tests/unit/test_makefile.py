@@ -99,7 +99,7 @@ def test_serve_makes_the_environment_installs_and_starts_the_broker(checkout: Ch
     assert done.returncode == 0, done.stderr
     venv, install, serve = checkout.calls()
     assert venv == "python3 -m venv --clear .venv"
-    assert install.startswith("python -m pip install") and install.endswith("--editable .")
+    assert install.startswith("python -m pip install") and install.endswith("--editable .[registry]")
     assert serve == "logmq serve --port 9000 --sync 100ms"
 
 

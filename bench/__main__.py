@@ -19,6 +19,7 @@ class Scenario(NamedTuple):
 
 
 SCENARIOS = {
+    "steady": Scenario("steady", 3, "live traffic to 1, 10 and 100 groups, against Redis, NATS JetStream and Kafka"),
     "streams": Scenario("streams", 3, "pipelined writes and reads, against Redis Streams and NATS JetStream"),
     "kafka": Scenario("kafka", 3, "Kafka clients, against Apache Kafka"),
     "footprint": Scenario("footprint", 3, "start, restart and idle memory"),

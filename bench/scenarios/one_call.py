@@ -1,6 +1,8 @@
 """Programs that wait for each call, on LogMQ and on Redis Streams.
 
     send       `topic.send(value)`, against redis-py's XADD
+    queues     the same to a topic with queues, whose workers have just taken a job and are busy with it
+    handler    a send, and the wait until a handler of `work(concurrency=4)` starts; on Redis, four threads wait
     jobs       `for job in topic.jobs(...)` with `with job:`, against XREADGROUP and XACK; also with `prefetch=1`
     celery     Celery's `delay()`
     text       a text PRODUCE against XADD, from a load generator with one connection and with 64
@@ -13,11 +15,14 @@ compared with `redis.asyncio`. `Broker` runs inside the measuring process, so it
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from functools import cache, partial
 from importlib.metadata import version
+from queue import SimpleQueue
 from typing import Any, NamedTuple
 from uuid import uuid4
 
@@ -111,6 +116,68 @@ def xadd(bench: Bench) -> Figures:
 async def xadd_async(bench: Bench) -> Figures:
     async with redis.asyncio.Redis.from_url(f"redis://{bench.redis.address}") as client:
         return await bench.repeat_async(partial(client.xadd, uuid4().hex, {b"v": VALUE}), bench.redis)
+
+
+# -- with workers ------------------------------------------------------------------------------------------------------
+
+
+def send_to_queues(bench: Bench, queue_count: int) -> Figures:
+    with blocking_topic(bench, "Client") as (topic, server), ExitStack() as workers:
+        topic.send(VALUE)
+        for _ in range(queue_count):
+            loop = workers.enter_context(topic.jobs(uuid4().hex))
+            workers.enter_context(next(loop))
+        return bench.repeat(partial(topic.send, VALUE), server)
+
+
+def xadd_to_groups(bench: Bench, group_count: int) -> Figures:
+    stream = uuid4().hex
+    with redis.Redis.from_url(f"redis://{bench.redis.address}") as client:
+        client.xadd(stream, {b"v": VALUE})
+        for group in map(str, range(group_count)):
+            client.xgroup_create(stream, group, "0")
+            client.xreadgroup(group, "one", {stream: ">"}, count=1)
+        return bench.repeat(partial(client.xadd, stream, {b"v": VALUE}), bench.redis)
+
+
+def until_handled(
+    bench: Bench, server: ServerProcess, send: Callable[[], object], workers: list[Callable[..., object]]
+) -> Figures:
+    """Each worker runs on a thread, and is given its handler and an event to stop."""
+    started: SimpleQueue[object] = SimpleQueue()
+    stop = threading.Event()
+
+    def send_and_wait() -> None:
+        send()
+        started.get(timeout=10)
+
+    with ThreadPoolExecutor(len(workers)) as pool:
+        for work in workers:
+            pool.submit(work, started.put, stop=stop)
+        try:
+            return bench.repeat(send_and_wait, server)
+        finally:
+            stop.set()
+
+
+def send_to_handler(bench: Bench) -> Figures:
+    with blocking_topic(bench, "Client") as (topic, _), logmq.Client(bench.logmq.address) as other:
+        work = partial(other.topic(topic.name).work, group=uuid4().hex, concurrency=4)
+        return until_handled(bench, bench.logmq, partial(topic.send, VALUE), [work])
+
+
+def xadd_to_handler(bench: Bench) -> Figures:
+    def work(handler: Callable[[object], None], stop: threading.Event) -> None:
+        name = uuid4().hex
+        while not stop.is_set():
+            for _, ((id, fields),) in client.xreadgroup("workers", name, {stream: ">"}, count=1, block=100):
+                handler(fields)
+                client.xack(stream, "workers", id)
+
+    stream = uuid4().hex
+    with redis.Redis.from_url(f"redis://{bench.redis.address}") as client:
+        client.xgroup_create(stream, "workers", "0", mkstream=True)
+        return until_handled(bench, bench.redis, partial(client.xadd, stream, {b"v": VALUE}), [work] * 4)
 
 
 # -- jobs --------------------------------------------------------------------------------------------------------------
@@ -212,6 +279,9 @@ ROWS = {
     "`send`, `Client`": (partial(send, kind="Client"), xadd),
     "`send`, `Broker`": (partial(send, kind="Broker"), xadd),
     "`send`, `AsyncClient`": (send_async, xadd_async),
+    "`send` to a topic with a queue": (partial(send_to_queues, queue_count=1), partial(xadd_to_groups, group_count=1)),
+    "the same with ten queues": (partial(send_to_queues, queue_count=10), partial(xadd_to_groups, group_count=10)),
+    "from `send` to the handler of `work`": (send_to_handler, xadd_to_handler),
     "`jobs`, `Client`": (partial(jobs, kind="Client", prefetch=0), xreadgroup),
     "`jobs`, `Broker`": (partial(jobs, kind="Broker", prefetch=0), xreadgroup),
     "`jobs`, `AsyncClient`": (partial(jobs_async, prefetch=0), xreadgroup_async),

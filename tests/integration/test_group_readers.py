@@ -126,3 +126,15 @@ def test_a_kafka_consumer_takes_over(broker: BrokerProcess, topic: bytes) -> Non
             consumer.close()
         assert process.stderr is not None
         assert b"GROUP_HAS_MEMBERS" in process.stderr.read()
+
+
+@pytest.mark.slow
+def test_a_follower_of_a_topic_with_one_partition_reads_those_added_later(broker: BrokerProcess, topic: bytes) -> None:
+    name = topic.decode()
+    broker.ask(b"PRODUCE %b one" % topic)
+    with following(broker, name, name) as process:
+        assert printed(process) == b"one\n"
+        broker.ask(b"ALTER %b partitions=2" % topic)
+        broker.ask(b"PRODUCE %b/1 two" % topic)
+        until(lambda: broker.ask(b"COMMITTED %b %b/1" % (topic, topic)) == [b"OFFSET 7"], 30)
+        assert printed(process) == b"two\n"

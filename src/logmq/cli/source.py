@@ -74,6 +74,8 @@ class MessageSource:
 
     server: Address
     topic: TopicDescription
+    partition: int | None
+    """The partition that the user has named; None for the whole topic, which may get more while it is followed."""
     detail: Detail
     starts: Mapping[int, Offset]
     """The first offset of each partition to read."""
@@ -109,10 +111,6 @@ class MessageSource:
             async for batch in batches:
                 yield batch
 
-    @property
-    def _only_partition(self) -> int | None:
-        return next(iter(self.starts)) if len(self.starts) == 1 else None
-
     async def _can_read_from_leaders(self) -> bool:
         """Whether the Python API can read this.
 
@@ -127,7 +125,7 @@ class MessageSource:
         try:
             async with (
                 AsyncClient(self.server, timeout=_LEADER_TIMEOUT_S) as log,
-                log.topic(self.topic.name).read(partition=self._only_partition),
+                log.topic(self.topic.name).read(partition=self.partition),
             ):
                 return True
         except LogMQError:  # HTTP reports it again if it is a refusal
@@ -140,9 +138,9 @@ class MessageSource:
         async with AsyncClient(self.server, timeout=self.retry_s) as log:
             topic = log.topic(self.topic.name)
             reading = (
-                topic.subscribe(start=starts, partition=self._only_partition)
+                topic.subscribe(start=starts, partition=self.partition)
                 if self.follows
-                else topic.read(start=starts, until=self.ends, partition=self._only_partition)
+                else topic.read(start=starts, until=self.ends, partition=self.partition)
             )
             only_payloads = self.topic.format == Format.PLAIN
             try:

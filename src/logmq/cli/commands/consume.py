@@ -193,7 +193,7 @@ async def _source(server: Address, target: Target, span: ReadSpan, printer: Prin
     else:
         starts = await offsets_at(server, topic.name, partitions, span.start)
     count = None if printer.stages else printer.count
-    return MessageSource(server, topic, detail, starts, ends, span.follows, count, span.retry_s)
+    return MessageSource(server, topic, target.index, detail, starts, ends, span.follows, count, span.retry_s)
 
 
 def _check_offsets(group: str, offsets: Mapping[int, int], description: TopicDescription, *, whole_topic: bool) -> None:

@@ -31,6 +31,8 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     """Whether the broker is to renew the locks that this request takes or extends, while the connection is open and the
     worker is silent (`protocols/kafka/kept_locks.py`). The worker must then name the lock time in each extension, and
     close the connection if it gives up a job without acknowledging it."""
+    keep_ms: int | None = None
+    """For how long at most the broker does so for the locks that this request takes: the time limit of the jobs."""
 
 
 class JobsResponse(Struct, array_like=True):

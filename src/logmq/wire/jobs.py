@@ -163,6 +163,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """The group's limit on attempts."""
     payloads: list[bytes] | None = None
     """May take the place of `data` if the request wants only values."""
+    is_suspect: bool = False
+    """Whether this is one job that has failed repeatedly, the last time by losing its worker. It should run alone."""
 
     def records(self) -> list[BatchRecord]:
         """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""
@@ -215,6 +217,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For RETRY the delay, for EXTEND the new lock time. None for the group's back-off, or the previous lock time."""
     reason: str = ""
     """For RETRY and REJECT, what went wrong. The last reason goes into the dead letter."""
+    keep_ms: int | None = None
+    """For EXTEND, what `JobsRequest.keep_ms` is for new locks."""
 
 
 # -- tools -------------------------------------------------------------------------------------------------------------

@@ -237,10 +237,9 @@ def test_pickling_a_job_says_what_to_pass_instead(broker: Broker, name: str) -> 
 
 
 def test_an_overdue_thread_is_replaced_and_ignored(broker: Broker, name: str, gate: Gate, caplog: Any) -> None:
-    """Until there are twice as many threads as slots."""
     topic, queue = filled(broker, name, b"a", b"b", b"c", backoff=3600)
     with working(topic, gate, time_limit=0.5):
-        until(lambda: "2 jobs are stuck" in caplog.text and counts(queue) == (1, 2, 0, 0))
+        until(lambda: len(gate.started) == 3 and counts(queue)[1] >= 2)
         reasons = [job.error for job in queue.list_jobs("delayed")]
         assert reasons[0].startswith("TimeoutError: the job exceeded the time limit of 0.5 s\nTraceback")
         assert "self.open.wait(WAIT_S)" in "".join(reasons)

@@ -2,7 +2,8 @@
 
 It must not run on a thread that runs the program's code, which may block for longer than a lock lasts. So it can serve
 the workers of other event loops, of which it only uses `plan` and `state`. While a job holds the GIL, no thread runs at
-all; then the broker renews the locks (`protocols/kafka/kept_locks.py`).
+all; then the broker renews the locks (`protocols/kafka/kept_locks.py`). Both stop at a job's time limit, in case
+the event loop that should enforce it is blocked.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ import asyncio
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from logmq.api.jobs.state import Hold, keep_ms
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import is_transient
 from logmq.background import Tasks
 from logmq.client.errors import refusal_of
+from logmq.clock import monotonic
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.log_relay import logger
@@ -23,13 +26,14 @@ from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 
 if TYPE_CHECKING:
-    from logmq.api.jobs.state import Hold
     from logmq.api.jobs.worker import JobWorker
 
 _log = logger("logmq.jobs")
 
 _RENEWALS_PER_LOCK = 3
 _RETRY_S = 0.25
+_START_S = 60.0
+"""How long a job may take to start, besides waiting for the running ones to reach their time limit."""
 
 
 class LockKeeper:
@@ -72,8 +76,12 @@ class LockKeeper:
 
     async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
         by_lock: dict[tuple[str, int, int], list[Hold]] = {}
-        for hold in [one for one in list(worker.state.held) if one.error is None]:
-            by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
+        now_s = monotonic()
+        for hold in list(worker.state.held):
+            if hold.deadline_s is None:
+                hold.deadline_s = now_s + _START_S + worker.plan.time_limit_s
+            if hold.error is None and now_s < hold.deadline_s:
+                by_lock.setdefault((hold.topic, hold.partition, hold.token), []).append(hold)
         parts = list(by_lock.values())
         timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:
@@ -109,4 +117,5 @@ class LockKeeper:
 def _extension(part: list[Hold]) -> Ack:
     first = part[0]
     offsets = [one.record.offset for one in part]
-    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms)
+    left_ms = keep_ms(max([one.deadline_s or 0 for one in part]) - monotonic())
+    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms, keep_ms=left_ms)

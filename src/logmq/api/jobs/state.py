@@ -21,7 +21,7 @@ from logmq.api.kafka.retry import is_in_doubt
 from logmq.api.record import Record
 from logmq.client.errors import refusal_of
 from logmq.errors import JobFinished, LogMQError, UnreadableBatch
-from logmq.limits import UNANSWERED_TAKES_MAX
+from logmq.limits import JOB_DELAY_MAX_MS, UNANSWERED_TAKES_MAX
 from logmq.log_relay import logger
 from logmq.records import batches
 from logmq.wire.failures import EncodedError
@@ -40,6 +40,8 @@ class WorkPlan(NamedTuple):
     prefetch: int = 0
     topics: Sequence[str] = ()
     """The topics from which `stock` is filled."""
+    time_limit_s: float = inf
+    """That of each job. Locks are not renewed beyond it."""
 
 
 class Hold(Struct, eq=False):
@@ -53,6 +55,10 @@ class Hold(Struct, eq=False):
     attempts_max: int
     is_plain: bool
     record: Record[Any]
+    is_suspect: bool = False
+    """Whether the job may be what has killed its earlier workers."""
+    deadline_s: float | None = None
+    """The monotonic time from which its lock is no longer renewed; None until its time limit starts."""
     ack: Ack | None = None
     is_awaited: bool = False
     """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
@@ -113,6 +119,7 @@ class WorkerState:
         self.lock_ms = inf
         """The shortest lock time so far."""
         self.is_stopped = False
+        self._keep_ms = keep_ms(plan.time_limit_s)
         self._take_ids = itertools.count(first_take_id)
         self._direct_take: TakeRequest | None = None
         self._unwanted: deque[Hold] = deque()
@@ -155,7 +162,9 @@ class WorkerState:
             hold.send_count += 1
         if is_direct:
             self._direct_take = take
-        return Exchange(JobsRequest(self.plan.group, acks, take, keeps_locks=True), holds, is_direct)
+        return Exchange(
+            JobsRequest(self.plan.group, acks, take, keeps_locks=True, keep_ms=self._keep_ms), holds, is_direct
+        )
 
     def failed(self, exchange: Exchange, error: BaseException) -> None:
         """Note that a request has failed as a whole, or that its sender was interrupted."""
@@ -273,9 +282,24 @@ class WorkerState:
             self.lock_ms = min(self.lock_ms, self._shorter_locks_ms.popleft())
 
 
+def keep_ms(left_s: float) -> int | None:
+    """How long the broker is to keep the lock of a job that has so much time left; None for no limit."""
+    if left_s * 1000 > JOB_DELAY_MAX_MS:
+        return None
+    return ceil(left_s * 1000)
+
+
 def _hold_of(taken: Taken, attempt: int, record: Record[Any]) -> Hold:
     return Hold(
-        taken.topic, taken.partition, taken.token, taken.lock_ms, attempt, taken.attempts_max, taken.is_plain, record
+        taken.topic,
+        taken.partition,
+        taken.token,
+        taken.lock_ms,
+        attempt,
+        taken.attempts_max,
+        taken.is_plain,
+        record,
+        taken.is_suspect,
     )
 
 

@@ -5,6 +5,7 @@ dispatcher.py    takes jobs for the free slots, enforces time limits, and stops 
 calls.py         calls the handler
 threads.py       the executor that calls a function on threads
 tasks.py         the executor that calls a coroutine function in tasks
+pools.py         keeps the thread pools of abandoned jobs from delaying the exit
 signals.py       SIGTERM and Ctrl-C
 
 The executor that runs commands is in `cli/commands/work.py`.

@@ -2,6 +2,9 @@
 
 It has `concurrency` slots, and asks only for as many jobs as there are free ones. While outcomes are being sent, their
 requests also take the next jobs. Otherwise one long poll waits for all free slots.
+
+A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each suspect
+then runs alone, so that only the culprit becomes a dead letter.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from logmq.api.tasks import Changes
 from logmq.api.work.calls import drop_worker_frames
 from logmq.api.work.options import WorkOptions, WrongHandler
 from logmq.client.errors import ClientClosed, TimedOut
+from logmq.clock import monotonic
 from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
 
@@ -32,6 +36,10 @@ _OUTAGE_CHECK_S = 0.5
 """How often a worker with a `timeout` makes sure that its outcomes are answered, while it has no poll under way."""
 _BUSY_POLL_S = 3600.0
 """The wait of a worker with a `timeout` while jobs are running. It is finite so that an outage raises TimedOut."""
+_ALONE_S = 30.0
+"""How long a suspect may keep other jobs from starting. In its last attempt there is no limit."""
+_STUCK_MAX = 50
+"""A worker stops when so many abandoned jobs are still running, or twice its concurrency if that is more."""
 
 
 class Executor(ABC):
@@ -79,10 +87,14 @@ class Dispatcher:
         """The jobs that have a slot, each with the timer of its time limit."""
         self._abandoned: set[Hold] = set()
         """The jobs that were given up, but whose handlers have not returned."""
+        self._suspect: Hold | None = None
+        """The job that runs alone, or waits until it can."""
+        self._suspect_timer: asyncio.TimerHandle | None = None
         self._polled_count = 0
         """The slots that are reserved for the pending long poll."""
         self._is_poll_untimed = False
         """Whether that poll has to start again with the `timeout` once the last job has ended."""
+        self._is_poll_ending = False
         self._started_count = 0
         self._was_stop_set = False
         self._interrupt_count = 0
@@ -139,12 +151,10 @@ class Dispatcher:
 
     def _free_count(self) -> int:
         """How many more jobs to ask for."""
-        if self.is_stopping():
+        if self.is_stopping() or self._suspect is not None:
             return 0
         options = self._options
         count = options.concurrency - len(self._running)
-        if self._abandoned:  # they give up their slots, but only `concurrency` of them, so that they cannot pile up
-            count = min(count, 2 * options.concurrency - self.call_count)
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         return count - self._polled_count
@@ -165,6 +175,7 @@ class Dispatcher:
                 holds = await worker.take(worker.plan.topics, self._polled_count, self._poll_s())
                 self._polled_count = 0
                 self._is_poll_untimed = False
+                self._is_poll_ending = False
                 if is_timed and not holds:
                     return
                 worker.state.add_to_stock(holds)
@@ -194,16 +205,58 @@ class Dispatcher:
     def _advance(self) -> None:
         """Start the jobs that have arrived, and wake the task that can go on."""
         if self.is_stopping():  # `stop_soon` gives the stock back
+            self._end_isolation()
             self._may_end.notify()
             return
         state = self._worker.state
         while state.stock and (hold := state.next_in_stock()) is not None:
-            self._start(hold)
+            if self._suspect is not None:  # it was already on its way
+                self._worker.submit(hold.decide(Outcome.RETURN))
+            elif hold.is_suspect:
+                self._isolate(hold)
+            else:
+                self._start(hold)
+        if self._suspect is not None and not (self._running or self._polled_count or state.pending):
+            self._start_suspect(self._suspect)
+
         if self._is_poll_due():
             self._may_poll.notify()
         elif self._is_poll_untimed and not self._running:
-            self._is_poll_untimed = False
+            self._end_poll()
+
+    def _end_poll(self) -> None:
+        if self._polled_count and not self._is_poll_ending:
+            self._is_poll_ending = True
             self._worker.interrupt()
+
+    # -- suspects ----------------------------------------------------------------------------------------------------
+
+    def _isolate(self, hold: Hold) -> None:
+        """Take no more jobs. This one starts when the broker has confirmed the outcomes of all others."""
+        self._suspect = hold
+        self._end_poll()
+        if hold.attempt < hold.attempts_max:
+            self._suspect_timer = asyncio.get_running_loop().call_later(_ALONE_S, self._admit_others, hold)
+
+    def _start_suspect(self, hold: Hold) -> None:
+        if hold.error is None:
+            self._start(hold)
+        else:  # its lock was lost while it waited
+            self._end_isolation()
+
+    def _admit_others(self, suspect: Hold) -> None:
+        if suspect not in self._running:
+            self._start_suspect(suspect)
+        self._end_isolation()
+        self._advance()
+
+    def _end_isolation(self) -> None:
+        """Take jobs again. A suspect that has not started is given back."""
+        if self._suspect is not None and self._suspect not in self._running:
+            self._worker.submit(self._suspect.decide(Outcome.RETURN))
+        self._suspect = None
+        if self._suspect_timer is not None:
+            self._suspect_timer.cancel()
 
     # -- running -----------------------------------------------------------------------------------------------------
 
@@ -218,6 +271,7 @@ class Dispatcher:
             self._set_timer(hold, self._options.time_limit_s, self._time_out)
 
     def _set_timer(self, hold: Hold, delay_s: float, on_expiry: Callable[[Hold], None]) -> None:
+        hold.deadline_s = monotonic() + delay_s
         if delay_s == inf or hold not in self._running:
             return
         if (timer := self._running[hold]) is not None:
@@ -261,6 +315,8 @@ class Dispatcher:
         return self.error is error
 
     def _free_slot(self, hold: Hold) -> None:
+        if hold is self._suspect:
+            self._end_isolation()
         if (timer := self._running.pop(hold)) is not None:
             timer.cancel()
 
@@ -279,8 +335,9 @@ class Dispatcher:
                 log_failure(hold, error)
             if self._options.raise_errors:
                 self.fail(TimeoutError(f"{hold} {why}"))
-        if len(self._abandoned) == 2 * self._options.concurrency:
-            _log.error("%d jobs are stuck past their time limit; no job starts until one ends", len(self._abandoned))
+        if len(self._abandoned) >= max(_STUCK_MAX, 2 * self._options.concurrency):
+            problem = f"{len(self._abandoned)} jobs are stuck past their time limit, so the worker has stopped"
+            self.fail(RuntimeError(f"{problem}; restart it, and use worker processes for jobs that have to be killed"))
         self._advance()
 
     def _abandon(self, hold: Hold, outcome: Outcome, reason: str, why: str) -> None:

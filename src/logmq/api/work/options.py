@@ -51,7 +51,7 @@ def work_options(
         raise ValueError("time_limit must be more than 0 seconds, or None for no limit")
     codecs = codecs_of(topics)
     return WorkOptions(
-        work_plan(group, name, lock_time)._replace(topics=list(codecs)),
+        work_plan(group, name, lock_time)._replace(topics=list(codecs), time_limit_s=time_limit_s),
         codecs,
         job_count(concurrency, "concurrency", 1),
         time_limit_s,

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
+from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.reasons import awaited_frames
 from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
-from logmq.api.work import calls
+from logmq.api.work import calls, pools
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import listening_for_signals
@@ -46,6 +47,8 @@ class TaskExecutor(Executor):
         self._dispatcher = Dispatcher(self._handle, options, self)
         self._caller = asyncio.current_task()
         self._tasks: dict[Hold, asyncio.Task[None]] = {}
+        self._pool_calls: set[FrameType] = set()
+        """What thread pools were running when a job was last given up. Cancelling a task does not end those calls."""
 
     async def run(self) -> None:
         """Work until the dispatcher ends."""
@@ -55,8 +58,9 @@ class TaskExecutor(Executor):
             finally:
                 if self._tasks:
                     await asyncio.wait(self._tasks.values(), timeout=_CLEAN_UP_S)
+                pools.exit_despite(self._pool_calls)
         if (error := self._dispatcher.error) is not None:
-            if isinstance(error, LogMQError | WrongHandler):  # a background task is often awaited only at shutdown
+            if isinstance(error, LogMQError | WrongHandler | RuntimeError):  # its task may be awaited only at shutdown
                 _log.error("the worker of group %s has stopped: %s", self._handle.worker.plan.group, error)
             raise error
 
@@ -71,8 +75,11 @@ class TaskExecutor(Executor):
         return awaited_frames(self._tasks[hold])[1:]  # without `await_handler`
 
     def cancel(self, hold: Hold) -> None:
-        """Cancel the job's task."""
+        """Cancel the job's task. If it may be waiting for a thread, nothing else has to wait for that."""
         self._tasks[hold].cancel()
+        busy = pools.pool_calls()
+        pools.replace_default_pool([thread for call, thread in busy.items() if call not in self._pool_calls])
+        self._pool_calls = set(busy)
 
     async def _call(self, hold: Hold) -> None:
         with job_scope(hold):

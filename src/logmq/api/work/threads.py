@@ -22,7 +22,7 @@ from logmq.api.jobs.blocking import Job, ThreadHandle
 from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
-from logmq.api.work import calls
+from logmq.api.work import calls, pools
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, check_handler
 from logmq.api.work.signals import listening_for_signals
@@ -78,6 +78,7 @@ class ThreadExecutor(Executor):
                     self._dispatcher.interrupt()
                     if not interruptions_left:
                         raise
+        pools.exit_despite({frame for _, frame in list(self._callers.values())})
         if (failure := interruption or self._dispatcher.error) is not None:
             raise failure
 

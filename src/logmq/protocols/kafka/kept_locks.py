@@ -6,7 +6,8 @@
 
 A lock belongs to the connection that last took or renewed it. The broker renews it only while that connection is open
 and the worker's kernel has answered within the last third of the lock time. So the lock of a dead worker ends within
-the lock time. docs/adr/0020-connections-keep-locks.md has the reasons.
+the lock time. If the worker has named a time limit, the renewals end there, since it may be frozen or deadlocked.
+docs/adr/0020-connections-keep-locks.md has the reasons.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import socket
 import struct
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any, cast
 
 from msgspec import Struct
@@ -49,6 +51,8 @@ class _Kept(Struct):
     lock_ms: int
     offsets: set[int]
     timer: asyncio.TimerHandle | None = None
+    deadline_s: float = inf
+    """The loop's time at which the jobs reach their time limit."""
 
 
 class KeptLocks:
@@ -64,10 +68,10 @@ class KeptLocks:
         """The connections that may keep locks, each with the shortest lock time that it has had."""
         self._renewing = Tasks()
 
-    def taken(self, group: str, taken: Sequence[Taken], context: KafkaContext) -> None:
+    def taken(self, group: str, taken: Sequence[Taken], keep_ms: int | None, context: KafkaContext) -> None:
         """Keep the locks of jobs that are about to be sent on this connection."""
         for one in taken:
-            self._keep(_LockId(group, one.topic, one.partition, one.token), one.offsets, one.lock_ms, context)
+            self._keep(_LockId(group, one.topic, one.partition, one.token), one.offsets, one.lock_ms, keep_ms, context)
 
     def acknowledged(self, group: str, acks: Iterable[Ack], context: KafkaContext) -> None:
         """Note acknowledgements that were accepted. A renewal moves its lock to this connection."""
@@ -76,9 +80,9 @@ class KeptLocks:
             if ack.outcome is not Outcome.EXTEND:
                 self._forget(id, ack.offsets)
             elif ack.duration_ms is not None and ack.offsets:
-                self._keep(id, ack.offsets, ack.duration_ms, context)
+                self._keep(id, ack.offsets, ack.duration_ms, ack.keep_ms, context)
 
-    def _keep(self, id: _LockId, offsets: list[int], lock_ms: int, context: KafkaContext) -> None:
+    def _keep(self, id: _LockId, offsets: list[int], lock_ms: int, keep_ms: int | None, context: KafkaContext) -> None:
         if not self._watch(context, lock_ms):
             return
         if (kept := self._locks.get(id)) is not None:
@@ -94,6 +98,7 @@ class KeptLocks:
         kept.lock_ms = lock_ms
         context.kept_locks.add(id)
         loop = asyncio.get_running_loop()
+        kept.deadline_s = inf if keep_ms is None else loop.time() + keep_ms / 1000
         self._young[id] = loop.time() + lock_ms / 2000
         if not self._is_arming:
             self._is_arming = True
@@ -142,7 +147,11 @@ class KeptLocks:
 
     def _on_timer(self, id: _LockId) -> None:
         kept = self._locks[id]
-        kept.timer = asyncio.get_running_loop().call_later(kept.lock_ms / 6000, self._on_timer, id)
+        loop = asyncio.get_running_loop()
+        if loop.time() >= kept.deadline_s:
+            self._forget(id, list(kept.offsets))
+            return
+        kept.timer = loop.call_later(kept.lock_ms / 6000, self._on_timer, id)
         if not _is_answering(kept.context.socket, kept.lock_ms):
             return
         try:  # at once, before the queue's own timer: a broker in the worker's process has waited for the GIL too

@@ -52,7 +52,7 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             take = _take if response.coordinator is None else _take_elsewhere
             response.taken = await take(request.group, request.take, context)
             if request.keeps_locks:
-                context.shared.kept_locks.taken(request.group, response.taken, context)
+                context.shared.kept_locks.taken(request.group, response.taken, request.keep_ms, context)
     except asyncio.CancelledError:
         pass
     except BadFrame:
@@ -84,7 +84,7 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
         if request.keeps_locks:
             accepted = compress(request.acks, map(not_, errors))
             context.shared.kept_locks.acknowledged(request.group, accepted, context)
-            context.shared.kept_locks.taken(request.group, response.taken, context)
+            context.shared.kept_locks.taken(request.group, response.taken, request.keep_ms, context)
     return respond(frame, _ENCODER.encode(response))
 
 

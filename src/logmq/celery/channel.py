@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import sys
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
@@ -61,6 +62,7 @@ class Channel(base.StdChannel):
         self._taker: JobTaker | None = None
         self._tags = itertools.count(1)
         self._jobs: dict[int, logmq.Job[bytes]] = {}
+        self._failures: dict[int, str] = {}
         self._records: dict[int, Delivery] = {}
         """Both have the messages that await an acknowledgement, by their delivery tags."""
 
@@ -262,6 +264,7 @@ class Channel(base.StdChannel):
             [tag for tag in (*self._jobs, *self._records) if tag <= delivery_tag] if multiple else [delivery_tag]
         ):
             self._records.pop(tag, None)
+            self._failures.pop(tag, None)
             if (job := self._jobs.pop(tag, None)) is not None:
                 self._job_taker().done(job)
 
@@ -271,10 +274,17 @@ class Channel(base.StdChannel):
             return self._records.pop(delivery_tag, None) is not None
         return self._job_taker().done_durably(job)
 
+    def note_failure(self, delivery_tag: int, reason: str) -> None:
+        """Remember why a task has failed, in case it is rejected. Kombu's `reject` has no argument for that."""
+        if delivery_tag in self._jobs:
+            self._failures[delivery_tag] = reason
+
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
         """Put a message back into its queue, or else make it a dead letter."""
+        # Celery rejects an unknown or malformed task while it handles the exception.
+        reason = self._failures.pop(delivery_tag, None) or sys.exception()
         if (job := self._jobs.pop(delivery_tag, None)) is not None:
-            self._job_taker().reject(job, requeue=requeue)
+            self._job_taker().reject(job, reason, requeue=requeue)
         elif (delivered := self._records.pop(delivery_tag, None)) is not None and requeue:
             delivered.queue.requeue(delivered.record)
 

@@ -146,12 +146,12 @@ class JobTaker:
                     raise
                 return None
 
-    def reject(self, job: logmq.Job[bytes], *, requeue: bool) -> None:
+    def reject(self, job: logmq.Job[bytes], reason: str | BaseException | None, *, requeue: bool) -> None:
         """Have a job delivered again, or make it a dead letter."""
         if requeue:
-            job.retry(reason="requeued by Celery", wait=False)
+            job.retry(reason=reason or "requeued by Celery", wait=False)
         else:
-            job.reject("rejected by Celery; see the worker's log", wait=False)
+            job.reject(reason or "rejected by Celery; see the worker's log", wait=False)
         self._let_go()
 
     def close(self) -> None:

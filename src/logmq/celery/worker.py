@@ -5,12 +5,17 @@ Importing this module connects it to Celery's signals. It changes only tasks who
 
 from __future__ import annotations
 
+import re
+import traceback
+import weakref
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from billiard.einfo import ExceptionWithTraceback
 from celery import signals
 
+from logmq.api.jobs.reasons import with_traceback
 from logmq.celery.errors import waiting_out_outages
 from logmq.celery.starting import Ticket, run_at_most_once
 
@@ -18,6 +23,7 @@ if TYPE_CHECKING:
     from celery.worker.request import Request
 
 _LOCAL_POOLS = ("celery.concurrency.solo", "celery.concurrency.thread")
+_ENTRY_START = re.compile(r"(?<=\n)(?=  File |\S)")
 
 
 def _enable_mingle_and_gossip(**_: Any) -> None:
@@ -31,6 +37,20 @@ def _enable_mingle_and_gossip(**_: Any) -> None:
 def _on_task_received(request: Request, **_: Any) -> None:
     if _has_our_backend(request) or _needs_ticket(request):
         request.execute_using_pool = partial(_execute, request)
+    if request.task.acks_late and hasattr(request.message.channel, "note_failure"):
+        request.on_failure = partial(_on_failure, weakref.ref(request))  # avoids a reference cycle
+
+
+def _on_failure(get_request: Callable[[], Any], exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+    """Keep the traceback for the dead letter. It is text, since it may come from another process."""
+    request = get_request()
+    error = exc_info.exception
+    if isinstance(error, ExceptionWithTraceback):
+        error = error.exc
+    summary = "".join(traceback.format_exception_only(error)).strip()
+    entries = _ENTRY_START.split(exc_info.traceback)
+    request.message.channel.note_failure(request.message.delivery_tag, with_traceback(summary, entries))
+    return type(request).on_failure(request, exc_info, *args, **kwargs)
 
 
 def _has_our_backend(request: Request) -> bool:

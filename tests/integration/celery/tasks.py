@@ -102,6 +102,11 @@ def refuse(self, path, times):
     raise Reject("not now", requeue=len(Path(path).read_text().split()) <= times)
 
 
+@shared_task(name="fail_for_good", acks_late=True, acks_on_failure_or_timeout=False, acks_on_failure=False)
+def fail_for_good():
+    raise ValueError("no such customer")
+
+
 @shared_task(name="crash", acks_late=True, reject_on_worker_lost=True)
 def crash(path):
     """Kills its process the first time."""

@@ -281,6 +281,20 @@ def test_requeueing_and_rejecting(url: str, namespace: str, log: logmq.Client, t
         assert (len(lines(tmp_path / "refused")), queue_info(log, namespace).dead) == (16, 3)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=long)])
+def test_dead_letters_have_their_tracebacks(url: str, namespace: str, log: logmq.Client, pool: str) -> None:
+    with Project(url, result_backend=None) as project:
+        project.task("fail_for_good").delay()
+        project.app.send_task("unknown")
+        project.worker(pool=pool)
+        until(lambda: queue_info(log, namespace).dead == 2)
+    failed, unknown = log.queue(namespace, f"{namespace}.queue.celery").list_jobs("dead")
+    assert failed.error.startswith("ValueError: no such customer\nTraceback")
+    assert "in fail_for_good" in failed.error
+    assert unknown.error.startswith("KeyError: 'unknown'")
+
+
 @long
 def test_routing(url: str, tmp_path: Path) -> None:
     """A task goes to one worker of its queue, even if that is auto-deleted, and a broadcast goes to all."""

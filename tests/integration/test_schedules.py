@@ -313,6 +313,17 @@ async def test_the_async_client_has_the_same_calls(broker: Broker) -> None:
         assert await topic.schedules() == []
 
 
+def test_a_schedule_can_have_a_priority(broker: Broker, http: httpx.Client) -> None:
+    topic = broker.topic("t")
+    topic.send(b"backlog")
+    topic.schedule("a", b"python", every=HOUR_S, priority=1)
+    http.put("/topics/t/schedules/b", json={**HOURLY, "value": "http", "priority": 2}).raise_for_status()
+    processes.logmq("schedule", "set", "t", "c", "cli", "--every=1h", "--priority=3", "--server", broker.address)
+    broker.move_time(HOUR_S)
+    assert [job.value for job in topic.jobs(group="g", timeout=0)] == [b"cli", b"http", b"python", b"backlog"]
+    assert http.put("/topics/t/schedules/b", json={**HOURLY, "priority": 101}).status_code == 400
+
+
 def test_the_command_line_sets_lists_and_deletes_schedules(broker: Broker) -> None:
     def run(*arguments: str) -> tuple[int, str]:
         return processes.logmq("schedule", *arguments, "--server", broker.address)

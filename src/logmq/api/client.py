@@ -342,6 +342,7 @@ class Topic(TopicHandle[T]):
         timezone: str | tzinfo | None = None,
         key: Key | None = None,
         headers: Headers | None = None,
+        priority: int | None = None,
     ) -> ScheduleInfo:
         """Make the broker send a message to this topic at regular times, and return the schedule once it is durable.
 
@@ -352,7 +353,7 @@ class Topic(TopicHandle[T]):
         - `cron` is an expression with five fields, or a shorthand such as `@daily`. Its `timezone` is an IANA name, a
           `ZoneInfo` or `datetime.UTC`, which is the default.
         - `every` (seconds or a `timedelta`) is an interval instead. The first tick comes one interval from now.
-        - `value`, `key` and `headers` are the same as for `send`.
+        - `value`, `key`, `headers` and `priority` are the same as for `send`.
 
         Each tick appends one message, with the headers `logmq-schedule` (the name) and `logmq-schedule-time` (the
         scheduled time in milliseconds since 1970). After downtime, one message is sent for all missed ticks.
@@ -360,6 +361,7 @@ class Topic(TopicHandle[T]):
         Raises `InvalidSchedule` for an invalid name, expression, time zone or interval, `TypeError` for an argument of
         the wrong type, and another `RequestError` such as `MessageTooLarge` if the broker rejects the message.
         """
+        headers = with_job_headers(headers, None, None, None, priority)
         runner = self._runner()
         return runner.call(self._schedule_admin(runner.session).set(name, value, cron, every, timezone, key, headers))
 

@@ -16,6 +16,7 @@ from logmq.client.address import Address
 from logmq.client.listings import listed_schedules, needing_http
 from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
+from logmq.limits import JOB_PRIORITY_MAX
 from logmq.wire.http.schedules import DELETE_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
@@ -61,6 +62,12 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
 )
 @click.option("--key", "-k", metavar="KEY", help="Key of the message. The key determines the partition.")
 @click.option(
+    "--priority",
+    type=click.IntRange(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX),
+    metavar="NUMBER",
+    help="Let queues hand out the message before those with a lower priority.",
+)
+@click.option(
     "headers",
     "--header",
     type=NameAndValue("source=web", may_be_empty=True),
@@ -76,12 +83,17 @@ def set_schedule(
     timezone: str | None,
     every_ms: int | None,
     key: str | None,
+    priority: int | None,
     headers: tuple[tuple[str, str], ...],
     server: Address,
 ) -> None:
     """Create a schedule, or replace the one with this name."""
     if (cron is None) == (every_ms is None):
         raise click.UsageError("pass either --cron or --every")
+    if priority:
+        from logmq.records.job_headers import PRIORITY  # noqa: PLC0415 - it loads the settings
+
+        headers += ((PRIORITY, str(priority)),)
     request = set_request(
         topic,
         name,

@@ -10,7 +10,7 @@ from msgspec import Meta, Raw, Struct
 from logmq.errors import InvalidSchedule, shown
 from logmq.limits import SCHEDULE_INTERVAL_MAX_MS, SCHEDULE_INTERVAL_MIN_MS, SCHEDULES_LISTED_MAX
 from logmq.wire.http.call import Call, Query
-from logmq.wire.http.producing import NO_TEXT, Header
+from logmq.wire.http.producing import NO_TEXT, Header, Priority
 from logmq.wire.http.records import Base64
 
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
@@ -25,6 +25,7 @@ class NewSchedule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     every_ms: Annotated[int, Meta(description="the time between two ticks, at least 1000")] | None = None
     key: Annotated[Raw, Meta(description="same form as the value; determines the partition")] = NO_TEXT
     headers: dict[str, str | Base64 | None] | list[Header] | None = None
+    priority: Priority | None = None
 
 
 class ScheduleAnswer(Struct, frozen=True):

@@ -38,7 +38,7 @@ async def set_schedule(request: Request) -> Response:
     name, given = check_schedule_name(request.path_params["schedule"]), await json_of(request, _NEW_SCHEDULE)
     timing = timing_of(given.cron, given.timezone, given.every_ms)
     timing.after(context.clock.now_ms())  # an invalid schedule must not create its topic
-    (message,) = contents_of([NewRecord(given.value, given.key, given.headers)], only_record)
+    (message,) = contents_of([NewRecord(given.value, given.key, given.headers, priority=given.priority)], only_record)
     check_message(message, context.clock.now_ms())
     owner = Owner(str(session.principal), session.address, session.is_user(session.principal.name))
     origin = ClientOrigin(context.broker, context.clock, session, context.security)

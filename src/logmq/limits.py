@@ -41,6 +41,12 @@ GROUP_COUNT_MAX = 100_000
 GROUP_SETTINGS_MAX = 10_000
 """Groups with settings of their own, some 300 bytes each."""
 
+GROUP_QUEUE_LIMITS_MAX = 100
+"""Limits for single queues among the settings of one group. Each of its queues stores a copy of all of them."""
+
+RESTORED_MAX = 1000
+"""Schedules, and settings of groups, that a client remembers in order to set them again after a loss of data."""
+
 GROUP_MEMBER_COUNT_MAX = 10_000
 """Members of one group. Each rebalance sends all of them to the leader, which takes time in proportion."""
 

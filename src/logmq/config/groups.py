@@ -172,6 +172,35 @@ _ROWS = (
 
 QUEUE_SETTINGS: Mapping[str, QueueSetting] = {row.name: row for row in _ROWS}
 
+QUEUE_LIMITS = ("queue.rate.limit", "queue.max.in.progress")
+"""A group can also have these for a single queue, under a name such as `queue.rate.limit:emails`."""
+
+
+def limit_name(setting: str, topic: str) -> str:
+    """The name of one of `QUEUE_LIMITS` for the queue of one topic."""
+    return f"{setting}:{topic}"
+
+
+def limit_of(name: str) -> QueueSetting | None:
+    """The setting that a name from `limit_name` overrides; None for any other name."""
+    setting, _, topic = name.partition(":")
+    if setting not in QUEUE_LIMITS:
+        return None
+    try:
+        check_topic_name(topic)
+    except InvalidTopicName:
+        return None
+    return QUEUE_SETTINGS[setting]
+
+
+def for_queue(values: Mapping[str, Any], topic: str) -> dict[str, Any]:
+    """A group's values, with the limits of one queue in place of the group's."""
+    merged = dict(values)
+    for setting in QUEUE_LIMITS:
+        if (name := limit_name(setting, topic)) in values:
+            merged[setting] = values[name]
+    return merged
+
 
 def queue_settings(own: Mapping[str, Any], config: Config, *, kafka_only: bool) -> QueueSettings:
     """The settings in force for a group that has set `own`."""

@@ -16,10 +16,10 @@ from typing import Any
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.config import SETTINGS, Config
-from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, QUEUE_SETTINGS
+from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, QUEUE_SETTINGS, limit_of
 from logmq.config.kinds import SettingKind
 from logmq.errors import InvalidSetting, shown
-from logmq.limits import GROUP_SETTINGS_MAX
+from logmq.limits import GROUP_QUEUE_LIMITS_MAX, GROUP_SETTINGS_MAX
 from logmq.storage.engine import Meta
 
 KIND = "group"
@@ -34,8 +34,8 @@ GROUP_SETTINGS: Mapping[str, str] = {
 
 def kind_of(name: str) -> SettingKind[Any]:
     """The values that a setting of groups accepts. Raises: InvalidSetting: there is no such setting."""
-    if name in QUEUE_SETTINGS:
-        return QUEUE_SETTINGS[name].kind
+    if row := QUEUE_SETTINGS.get(name) or limit_of(name):
+        return row.kind
     if name in GROUP_SETTINGS:
         return SETTINGS[GROUP_SETTINGS[name]].kind
     raise InvalidSetting(name, f"a group has no such setting, only {', '.join([*GROUP_SETTINGS, *QUEUE_SETTINGS])}")
@@ -90,6 +90,9 @@ class GroupSettings:
                 raise InvalidSetting(name, f"{shown(text)} is not valid; expected {kind.allowed}") from None
         if group in self._queues.of_topic(values.get(DEAD_LETTER_TOPIC, "")) and DEAD_LETTER_TOPIC in changes:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic that the group works on cannot be its dead-letter topic")
+        if len(limits := list(filter(limit_of, values))) > GROUP_QUEUE_LIMITS_MAX:
+            reason = f"a group can have at most {GROUP_QUEUE_LIMITS_MAX} limits for single queues"
+            raise InvalidSetting(limits[-1], reason)
         if values and group not in self._by_group and len(self._by_group) >= GROUP_SETTINGS_MAX:
             raise InvalidSetting(next(iter(values)), f"at most {GROUP_SETTINGS_MAX} groups can have settings")
         return values

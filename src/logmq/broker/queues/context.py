@@ -36,4 +36,5 @@ class QueueContext(QueueServices, frozen=True):
     """The services, and what the queues of one broker share."""
 
     reader: JobReader
-    settings_of: Callable[[str], QueueSettings]
+    settings_of: Callable[[str, str], QueueSettings]
+    """Takes a group and a topic."""

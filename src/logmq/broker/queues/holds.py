@@ -91,7 +91,7 @@ class Holds:
         for topic in topics:
             async for group, entry in turns.over(entries[topic.name].items()):
                 offsets = starts.get(topic.name, {}).get(group)
-                if not self._context.settings_of(group).holds_retention:
+                if not self._context.settings_of(group, topic.name).holds_retention:
                     offsets = dict.fromkeys(range(topic.partition_count), NEVER)
                 if offsets is not None and self._registry.of_group(group).get(topic.name) is entry:
                     self._registry.set_start(group, topic.name, offsets)

@@ -110,7 +110,7 @@ class Queue:
         self.state = state
         self.log = log
         self.context = context
-        self.settings = context.settings_of(state.group)
+        self.settings = context.settings_of(state.group, state.topic)
         self.counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
@@ -185,7 +185,7 @@ class Queue:
 
     def advance(self) -> None:
         """Adopt changed settings, expire locks, and make due jobs ready. To be called before each operation."""
-        settings = self.context.settings_of(self.state.group)
+        settings = self.context.settings_of(self.state.group, self.state.topic)
         if settings is not self.settings:
             self.settings = settings
             self._adopt_rate()

@@ -23,7 +23,7 @@ from logmq.broker.queues.state_log import StateLog
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.gaps import is_accepted, wait_for_rows
 from logmq.broker.tables.routing import routed, served
-from logmq.config.groups import QueueSettings, queue_settings
+from logmq.config.groups import QueueSettings, for_queue, queue_settings
 from logmq.errors import (
     InternalTopic,
     InvalidJobRequest,
@@ -95,7 +95,7 @@ class Queues:
         self._registry = services.registry
         self._context = QueueContext(**asdict(services), reader=JobReader(logs), settings_of=self.settings_of)
         self._holds = Holds(self._context, store, self._all_start_offsets)
-        self._settings: dict[str, QueueSettings] = {}
+        self._settings: dict[tuple[str, str], QueueSettings] = {}
         self._settings_version = -1
         self._returning = Tasks()
         self._tidying: asyncio.Task[None] | None = None
@@ -160,19 +160,19 @@ class Queues:
         for coordinator in self.coordinators.all().values():
             await coordinator.copy_settings(group)
 
-    def settings_of(self, group: str) -> QueueSettings:
-        """The settings in force for a group. The result is the same object for as long as nothing has changed."""
+    def settings_of(self, group: str, topic: str = "") -> QueueSettings:
+        """The settings in force for a group or one of its queues: the same object until something changes."""
         own = self._context.group_settings
         if (version := own.version + self._registry.version) != self._settings_version:
             self._settings_version = version
             self._settings = {}
-        settings = self._settings.get(group)
+        settings = self._settings.get((group, topic))
         if settings is None:
             settings = queue_settings(
-                own.own(group), self._context.config, kafka_only=self._registry.is_kafka_only(group)
+                for_queue(own.own(group), topic), self._context.config, kafka_only=self._registry.is_kafka_only(group)
             )
             if self._registry.of_group(group):
-                self._settings[group] = settings
+                self._settings[group, topic] = settings
         return settings
 
     async def _check_exists(self, group: str) -> None:

@@ -11,7 +11,7 @@ from starlette.responses import Response
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.groups.settings import GROUP_SETTINGS, kind_of
 from logmq.config import SETTINGS
-from logmq.config.groups import QUEUE_SETTINGS
+from logmq.config.groups import QUEUE_SETTINGS, limit_of
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
@@ -51,6 +51,9 @@ def _answer(context: HttpContext, group: str) -> GroupSettingsAnswer:
         (row.name, row.default_in(context.config, kafka_only=has_kafka_defaults), row.meaning.replace("`", ""))
         for row in QUEUE_SETTINGS.values()
     ]
+    for name in sorted(own):
+        if row := limit_of(name):
+            rows.append((name, own.get(row.name), f"Replaces {row.name} for the queue of this topic."))
     rows += [(name, getattr(context.config, field), SETTINGS[field].meaning) for name, field in GROUP_SETTINGS.items()]
     answers = []
     for name, default, meaning in rows:

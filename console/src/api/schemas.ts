@@ -506,6 +506,7 @@ export interface components {
             headers?: {
                 [key: string]: string | components["schemas"]["Base64"] | null;
             } | components["schemas"]["Header"][] | null;
+            priority?: number | null;
         };
         RulesAnswer: {
             enforced: boolean;
@@ -588,6 +589,7 @@ export interface components {
         BrokerAnswer: {
             version: string;
             cluster_id: string;
+            loss_epoch: number;
             started_ms: number;
             data_dir: string;
             sync: string;

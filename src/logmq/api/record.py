@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Generic, NamedTuple, TypeVar
 
@@ -127,6 +127,8 @@ class TopicInfo:
     partitions: list[PartitionInfo]
     settings: dict[str, str]
     loss_epoch: int = 0
+    defaulted: list[str] = field(default_factory=list, compare=False, repr=False)
+    """The names of the settings for which the topic has no value of its own."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,8 +43,7 @@ class DurableQueues:
         """Create the queue if it is missing. Returns the numbers of its ready jobs and of its workers."""
         if (info := self._info(name)) is None:
             self._configure_new_group(name)
-        if info is None or name not in self._declared:
-            self._namespace.ensure_topic(self._namespace.topic("queue", name), QUEUE_TOPIC_SETTINGS)
+        self._namespace.ensure_topic(self._namespace.topic("queue", name), QUEUE_TOPIC_SETTINGS)
         if info is None:
             self._queue(name).create()
         self._declared.add(name)
@@ -58,8 +57,8 @@ class DurableQueues:
             self._queue(name).create()
 
     def ensure(self, name: str) -> logmq.Topic[bytes]:
-        """The topic of a queue, which is declared unless this process has done that."""
-        if name not in self._declared:
+        """The topic of a queue, which is declared unless this process has done that recently."""
+        if name not in self._declared or self._namespace.is_check_due(f"queue.{name}"):
             self.declare(name)
         return self._namespace.topic("queue", name)
 

@@ -24,13 +24,16 @@ import os
 import re
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextvars import ContextVar
 from typing import Any, NamedTuple, TypeVar
 
 import logmq
+from logmq.log_relay import logger
 
 T = TypeVar("T")
+
+_log = logger(__name__)
 
 TIMEOUT_S = 30.0
 CHECK_INTERVAL_S = 5.0
@@ -42,8 +45,6 @@ hurry = ContextVar("logmq.results.hurry", default=False)
 _URL = re.compile(r"(logmqs?)://(?:([^/?@:]*)(?::([^/?]*))?@)?([^/?@]*)(/[^?@]*)?(\?.*)?", re.DOTALL)
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,40}")
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
-_DEFAULTS = ("none", "delete")
-"""The retention and the cleanup policy of a topic that a send has created."""
 _PART_SIZE_MAX = 120
 """Leaves room for the prefix, and for the group in the name of the dead-letter topic."""
 
@@ -109,6 +110,7 @@ class Namespace:
         self._parts: dict[Callable[[Namespace], Any], Any] = {}
         self._lock = threading.RLock()
         self._ensured: dict[str, _EnsuredTopic] = {}
+        self._unalterable: set[str] = set()
         self._loss_epoch: int | None = None
         self._check_due_s: dict[str, float] = {}
         self.on_loss: list[Callable[[], None]] = []
@@ -144,15 +146,25 @@ class Namespace:
         return topic
 
     def ensure_topic(
-        self, topic: logmq.Topic[bytes], settings: Mapping[str, str | int], partitions: int | None = 1
+        self,
+        topic: logmq.Topic[bytes],
+        settings: Mapping[str, str | int],
+        partitions: int | None = 1,
+        only_if_new: Collection[str] = (),
     ) -> logmq.TopicInfo:
-        """Describe a topic, after creating it if it is missing. An existing one keeps its settings."""
+        """Describe a topic, after creating it if it is missing.
+
+        An existing one, which a send or a schedule may have created, gets the settings for which it has no values of
+        its own, except those named in `only_if_new`.
+        """
         info = self._describe_or_create(topic.name, _EnsuredTopic(settings, partitions))
         if self._loss_epoch not in (None, info.loss_epoch):
             self._set_up_again(info.loss_epoch)
             info = self.log.describe_topic(topic.name)
         self._loss_epoch = info.loss_epoch
-        current = {name: info.settings.get(name, value) for name, value in settings.items()}
+        info = self._complete(info, {name: value for name, value in settings.items() if name not in only_if_new})
+        own = [name for name in settings if name not in info.defaulted]
+        current = {name: info.settings.get(name, settings[name]) for name in own}
         self._ensured[topic.name] = _EnsuredTopic(current, partitions)
         return info
 
@@ -175,15 +187,27 @@ class Namespace:
             self.log.create_topic(name, wanted.partitions, wanted.settings, exist_ok=True)
             return self.log.describe_topic(name)
 
+    def _complete(self, topic: logmq.TopicInfo, settings: Mapping[str, str | int]) -> logmq.TopicInfo:
+        """Give a topic those of the settings that nobody has chosen for it."""
+        missing = {name: value for name, value in settings.items() if name in topic.defaulted}
+        if not missing or topic.name in self._unalterable:
+            return topic
+        try:
+            if topic.name.startswith(f"{self.name}.queue."):
+                self.log.queue(self.name, topic.name).create()  # first, so that retention keeps the waiting jobs
+            self.log.alter_topic(topic.name, settings=missing)
+        except (logmq.NotAuthorized, logmq.InvalidSetting) as error:  # the topic is usable without them
+            self._unalterable.add(topic.name)
+            _log.warning("cannot give topic %s the settings %s: %s", topic.name, missing, error)
+            return topic
+        return self.log.describe_topic(topic.name)
+
     def _set_up_again(self, loss_epoch: int) -> None:
         """Restore the topics with the settings that they last had: a send may have created one with the defaults."""
         known, self._loss_epoch = self._loss_epoch, loss_epoch  # first, as the callbacks ensure topics too
         try:
             for name, wanted in list(self._ensured.items()):
-                actual = self._describe_or_create(name, wanted).settings
-                unset = {key: value for key, value in wanted.settings.items() if actual.get(key) in _DEFAULTS}
-                if any(actual[key] != value for key, value in unset.items()):
-                    self.log.alter_topic(name, settings=unset)
+                self._complete(self._describe_or_create(name, wanted), wanted.settings)
             for set_up in self.on_loss:
                 set_up()
         except BaseException:

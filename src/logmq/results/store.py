@@ -14,6 +14,8 @@ from logmq.config.quantities import parse_duration
 from logmq.results.namespace import Namespace
 
 RESULTS = "results"
+DEFERRED = "deferred"
+"""The kind of topic whose records have very different lifetimes."""
 _EXPIRES = "expires"
 
 
@@ -52,9 +54,12 @@ class ResultStore:
             self._retentions_s[kind] = max(lifetime_s, self._retentions_s.get(kind, 0))
         return topic
 
-    def describe(self, kind: str = RESULTS, retention: str = "1h", log_partition_count: int = 0) -> logmq.TopicInfo:
+    def describe(self, kind: str = RESULTS, retention: str = "", log_partition_count: int = 0) -> logmq.TopicInfo:
         """Describe a topic. A missing one is created: compacted, or with `log_partition_count` as an ordinary log."""
+        settings = {"retention.ms": retention or "1h"}
+        if not log_partition_count:
+            settings["cleanup.policy"] = "compact,delete"
+        suits_older_records = retention and kind != DEFERRED
+        only_if_new = () if suits_older_records else ("retention.ms",)
         topic = self._namespace.topic(kind)
-        if log_partition_count:
-            return self._namespace.ensure_topic(topic, {"retention.ms": retention}, log_partition_count)
-        return self._namespace.ensure_topic(topic, {"retention.ms": retention, "cleanup.policy": "compact,delete"})
+        return self._namespace.ensure_topic(topic, settings, log_partition_count or 1, only_if_new)

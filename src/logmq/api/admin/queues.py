@@ -14,7 +14,7 @@ from logmq.api.record import Receipt, Record, time_of
 from logmq.arguments import check_count, check_number, checked
 from logmq.client.errors import ServerError
 from logmq.client.listings import listed_jobs, listed_queues
-from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS
+from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS, for_queue, limit_name
 from logmq.errors import InvalidSetting, UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.wire.http.call import HttpRequest
@@ -143,16 +143,25 @@ class QueueAdmin:
         return (await self._call(f"{action} jobs in {self._name}", request)).count
 
     async def settings(self) -> QueueSettings:
-        """The group's settings."""
+        """The group's settings, with this queue's own limits."""
         found = await self._admin.call(f"read the settings of {self._group}", LIST_GROUP_SETTINGS(group=self._group))
-        texts = {one.name: one.value for one in found.settings}
+        texts = for_queue({one.name: one.value for one in found.settings}, self._topic)
         known = {field: row for field, row in SETTINGS.items() if row[0] in texts}  # an older broker has fewer
         return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in known.items()})
 
     async def configure(self, changes: Mapping[str, Any]) -> None:
         """Change the group's settings."""
-        change = GroupSettingsChange(dict([_encoded(field, value) for field, value in changes.items()]))
-        await self._admin.call(f"configure {self._group}", ALTER_GROUP_SETTINGS(change, group=self._group))
+        await self._alter(dict([_encoded(field, value) for field, value in changes.items()]))
+
+    async def set_limits(self, rate_limit: float | None, max_in_progress: int | None) -> None:
+        """Replace this queue's own limits."""
+        limits = [_encoded("rate_limit", rate_limit), _encoded("max_in_progress", max_in_progress)]
+        await self._alter({limit_name(name, self._topic): value for name, value in limits})
+
+    async def _alter(self, changes: dict[str, Any]) -> None:
+        request = ALTER_GROUP_SETTINGS(GroupSettingsChange(changes), group=self._group)
+        answer = await self._admin.call(f"configure {self._group}", request)
+        await self._admin.restorer.note_settings(changes, answer)
 
     async def _call(self, action: str, request: HttpRequest[A]) -> A:
         with self._unknown_as_queue():

@@ -38,7 +38,9 @@ class ScheduleAdmin:
             key=None if key is None else bytes_of(key, "key"),
             headers=() if headers is None else header_bytes(headers),
         )
-        return _info(await self._admin.call(f"set schedule {name} of {self._topic}", request))
+        answer = await self._admin.call(f"set schedule {name} of {self._topic}", request)
+        await self._admin.restorer.note_schedule(request, answer)
+        return _info(answer)
 
     async def all(self) -> list[ScheduleInfo]:
         """The topic's schedules."""
@@ -50,6 +52,7 @@ class ScheduleAdmin:
         request = DELETE_SCHEDULE(
             topic=self._topic, schedule=check_schedule_name(checked(name, str, "a schedule name"))
         )
+        self._admin.restorer.forget_schedule(self._topic, name)
         caller = self._admin.caller(f"delete schedule {name} of {self._topic}")
         try:
             await caller.call(request)

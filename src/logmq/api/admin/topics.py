@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from logmq.api.admin.restoring import Restorer
 from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import group_name, topic_name
@@ -42,10 +43,17 @@ _SIMPLE_KEY = re.compile(rb"\w[\w .:@+-]*")
 class Admin:
     """The calls of `Client` with the same names. All of them retry until the client's deadline."""
 
-    def __init__(self, cluster: ClusterClient, routes: Mapping[str, Route], now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        cluster: ClusterClient,
+        routes: Mapping[str, Route],
+        now_ms: Callable[[], int],
+        has_workers: Callable[[], bool],
+    ) -> None:
         self._cluster = cluster
         self._routes = routes
         self._now_ms = now_ms
+        self.restorer = Restorer(self.caller, has_workers)
 
     def caller(self, action: str) -> RetryingCaller:
         """Return a caller for the requests of one operation. `action` completes the sentence "cannot ..."."""
@@ -92,7 +100,8 @@ class Admin:
             for one in found.partitions
         ]
         settings = {one.name: one.value for one in found.settings}
-        return TopicInfo(name, str(found.format), partitions, settings, found.loss_epoch)
+        defaulted = [one.name for one in found.settings if one.source == "default"]
+        return TopicInfo(name, str(found.format), partitions, settings, found.loss_epoch, defaulted)
 
     async def alter_topic(self, name: str, partitions: int | None, settings: Any) -> None:
         """Add partitions and change settings."""

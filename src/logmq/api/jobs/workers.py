@@ -37,6 +37,11 @@ class Workers:
         """The connections of workers that have ended, for the next ones."""
         self._lock_thread: SessionThread | None = None
 
+    @property
+    def are_any_open(self) -> bool:
+        """Whether there is a worker that has not ended."""
+        return bool(self._open)
+
     def new(self, plan: WorkPlan, *, shares_loop: bool) -> JobWorker:
         """A new worker. If the program's own code runs on this loop and may block it, a thread renews the locks."""
         keep_locks = self._keep_on_thread if shares_loop else self._locks.keep

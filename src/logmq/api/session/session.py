@@ -63,7 +63,10 @@ class ClientSession:
         """Administration and key lookup."""
         from logmq.api.admin.topics import Admin  # noqa: PLC0415 - most programs only send and read
 
-        return Admin(self._cluster, self._routes, self._now_ms)
+        return Admin(self._cluster, self._routes, self._now_ms, self._has_workers)
+
+    def _has_workers(self) -> bool:
+        return "workers" in vars(self) and self.workers.are_any_open
 
     @cached_property
     def workers(self) -> Workers:
@@ -148,6 +151,8 @@ class ClientSession:
                 for error in filter(None, flushed):
                     raise error
         finally:
+            if "admin" in vars(self):
+                await self.admin.restorer.close()
             if "workers" in vars(self):
                 await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()

@@ -52,6 +52,7 @@ class BrokerAnswer(Struct, frozen=True):
 
     version: str
     cluster_id: str
+    loss_epoch: int
     started_ms: int
     data_dir: str
     sync: str

@@ -47,6 +47,7 @@ async def describe_broker(request: Request) -> Response:
         BrokerAnswer(
             version=__version__,
             cluster_id=broker.cluster_id,
+            loss_epoch=broker.epochs.loss.epoch,
             started_ms=broker.started_ms,
             data_dir=str(config.data_dir.absolute()) if access.may(Operation.DESCRIBE, ResourceType.CLUSTER) else "",
             sync=str(config.sync),

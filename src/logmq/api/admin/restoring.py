@@ -1,0 +1,190 @@
+"""Sets a worker's schedules and group settings again after the broker has lost them.
+
+Programs set these once, at start-up, and their workers outlive a restore or a broker that returns empty. So a client
+with workers looks at what it has set every few seconds. While the broker has lost nothing, a difference is somebody's
+decision, and the client adopts it. After a loss, the client puts back what is missing, and overwrites nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from logmq.api.admin.retrying import RetryingCaller
+from logmq.background import Tasks
+from logmq.client.listings import listed_schedules
+from logmq.errors import LogMQError
+from logmq.limits import RESTORED_MAX
+from logmq.log_relay import logger
+from logmq.wire.http.broker import DESCRIBE_BROKER
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsAnswer, GroupSettingsChange
+from logmq.wire.http.schedules import ScheduleAnswer
+
+_log = logger("logmq.jobs")
+
+CHECK_INTERVAL_S = 5.0
+_PAUSE_PER_ITEM_S = 0.005
+"""Makes the checks less frequent if they have to list thousands of schedules."""
+
+
+class _Schedule(NamedTuple):
+    topic: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"schedule {self.name} of topic {self.topic}"
+
+
+class _Setting(NamedTuple):
+    group: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"setting {self.name} of group {self.group}"
+
+
+class _Timing(NamedTuple):
+    cron: str | None
+    timezone: str | None
+    every_ms: int | None
+
+
+class _Definition(NamedTuple):
+    timing: _Timing
+    request: HttpRequest[ScheduleAnswer]
+
+
+class _Found(NamedTuple):
+    """What the broker has for the topics and groups in question."""
+
+    schedules: dict[_Schedule, _Timing]
+    settings: dict[_Setting, str]
+
+
+class Restorer:
+    """Remembers what one session has set. Not thread-safe."""
+
+    def __init__(self, caller: Callable[[str], RetryingCaller], has_workers: Callable[[], bool]) -> None:
+        self._caller = caller
+        self._has_workers = has_workers
+        self._schedules: dict[_Schedule, _Definition] = {}
+        self._settings: dict[_Setting, str] = {}
+        self._history: tuple[str, int] | None = None
+        """Changes when the broker may have lost data."""
+        self._watching = Tasks()
+        self._listed_count = 0
+        self._failures: set[str] = set()
+
+    async def note_schedule(self, request: HttpRequest[ScheduleAnswer], answer: ScheduleAnswer) -> None:
+        """Remember a schedule that has been set."""
+        schedule = _Schedule(answer.topic, answer.name)
+        if schedule in self._schedules or len(self._schedules) < RESTORED_MAX:
+            self._schedules[schedule] = _Definition(_timing_of(answer), request)
+        await self._start_watching()
+
+    def forget_schedule(self, topic: str, name: str) -> None:
+        """Forget a schedule that is being deleted."""
+        self._schedules.pop(_Schedule(topic, name), None)
+
+    async def note_settings(self, names: Iterable[str], answer: GroupSettingsAnswer) -> None:
+        """Remember the settings that have been changed, and forget those that were reset."""
+        values = _own_values(answer)
+        for name in names:
+            setting = _Setting(answer.group, name)
+            self._settings.pop(setting, None)
+            if setting in values and len(self._settings) < RESTORED_MAX:
+                self._settings[setting] = values[setting]
+        await self._start_watching()
+
+    async def close(self) -> None:
+        """Stop checking."""
+        await self._watching.cancel()
+
+    async def _start_watching(self) -> None:
+        if self._watching:
+            return
+        task = self._watching.start(self._watch())
+        with suppress(AttributeError):  # it is still pending after a bare `loop.close()`, which asyncio would log
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+        with suppress(LogMQError):  # the caller's change has succeeded
+            self._history = await self._read_history()
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(max(CHECK_INTERVAL_S, self._listed_count * _PAUSE_PER_ITEM_S))
+            if self._has_workers() and (self._schedules or self._settings):
+                with suppress(LogMQError):  # the workers report an outage
+                    await self._check()
+
+    async def _check(self) -> None:
+        # What the program sets during the check is newer than what the check finds.
+        schedules = dict(self._schedules)
+        settings = dict(self._settings)
+        found = await self._read()
+        history = await self._read_history()  # last, so that it reveals any loss that `found` reflects
+        if history == self._history:
+            self._adopt(found, schedules, settings)
+        elif await self._restore(await self._read()):
+            self._history = history
+
+    def _adopt(self, found: _Found, schedules: dict[_Schedule, _Definition], settings: dict[_Setting, str]) -> None:
+        for schedule, definition in schedules.items():
+            if self._schedules.get(schedule) is definition and found.schedules.get(schedule) != definition.timing:
+                del self._schedules[schedule]  # somebody has deleted or replaced it
+        for setting, value in settings.items():
+            if self._settings.get(setting) != value:
+                continue
+            if setting in found.settings:
+                self._settings[setting] = found.settings[setting]
+            else:
+                del self._settings[setting]
+
+    async def _restore(self, found: _Found) -> bool:
+        """Set what is missing, limits first. Returns whether all of it has been set."""
+        results = []
+        for setting in self._settings.keys() - found.settings.keys():
+            if (value := self._settings.get(setting)) is not None:
+                change = GroupSettingsChange({setting.name: value})
+                results.append(await self._set(str(setting), ALTER_GROUP_SETTINGS(change, group=setting.group)))
+        for schedule in self._schedules.keys() - found.schedules.keys():
+            if (definition := self._schedules.get(schedule)) is not None:
+                results.append(await self._set(str(schedule), definition.request))
+        return all(results)
+
+    async def _set(self, what: str, request: HttpRequest[Any]) -> bool:
+        try:
+            await self._caller(f"restore {what}").call(request)
+        except LogMQError as error:
+            if what not in self._failures:
+                _log.error("the broker has lost %s, which cannot be set again yet: %s", what, error)
+            self._failures.add(what)
+            return False
+        self._failures.discard(what)
+        _log.warning("the broker had lost %s; it has been set again", what)
+        return True
+
+    async def _read(self) -> _Found:
+        caller = self._caller("check the worker's schedules and settings")
+        found = _Found({}, {})
+        for topic in {schedule.topic for schedule in self._schedules}:
+            for answer in await listed_schedules(caller, topic):
+                found.schedules[_Schedule(topic, answer.name)] = _timing_of(answer)
+        for group in {setting.group for setting in self._settings}:
+            found.settings.update(_own_values(await caller.call(LIST_GROUP_SETTINGS(group=group))))
+        self._listed_count = len(found.schedules)
+        return found
+
+    async def _read_history(self) -> tuple[str, int]:
+        broker = await self._caller("describe the broker").call(DESCRIBE_BROKER())
+        return broker.cluster_id, broker.loss_epoch
+
+
+def _timing_of(answer: ScheduleAnswer) -> _Timing:
+    return _Timing(answer.cron, answer.timezone, answer.every_ms)
+
+
+def _own_values(answer: GroupSettingsAnswer) -> dict[_Setting, str]:
+    return {_Setting(answer.group, one.name): one.value for one in answer.settings if one.source == "group"}

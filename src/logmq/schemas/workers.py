@@ -14,6 +14,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 
 import msgspec
 
@@ -141,7 +142,7 @@ class _Worker:
         with theirs:
             try:
                 self._process = subprocess.Popen(
-                    [sys.executable or "", "-P", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path)],
+                    [_interpreter(), "-P", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path)],
                     stdin=theirs.fileno(),
                     stdout=subprocess.DEVNULL,
                     start_new_session=True,  # Ctrl-C in a terminal is for the broker
@@ -180,6 +181,17 @@ class _Worker:
     def close(self) -> None:
         self.kill()
         self._socket.close()
+
+
+def _interpreter() -> str:
+    """The path of Python. In a server that embeds it, such as uWSGI, `sys.executable` is that server."""
+    executable = sys.executable or ""
+    if not Path(executable).name.lower().startswith("python"):
+        for prefix in (sys.exec_prefix, sys.base_exec_prefix):
+            candidate = Path(prefix, "bin", f"python{sys.version_info.major}.{sys.version_info.minor}")
+            if candidate.exists():
+                return str(candidate)
+    return executable
 
 
 def _cannot_start(error: OSError) -> CheckerUnavailable:

@@ -190,6 +190,13 @@ async def test_a_worker_that_cannot_start_is_reported(checker: SchemaChecker, mo
         await checker.parse(INT)
 
 
+async def test_python_is_found_in_a_server_that_embeds_it(
+    checker: SchemaChecker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "executable", "/nonexistent/uwsgi")
+    assert (await checker.parse(INT)).canonical == '"int"'
+
+
 PROGRAM = """
 import json, os, posix, sys, urllib.request
 import logmq

@@ -193,7 +193,7 @@ class Config(Struct, frozen=True):
         16 * MIB, kinds.size(KIB), "maximum size of an HTTP request body; does not apply to JSON Lines"
     )
     http_allowed_hosts: tuple[str, ...] = _setting(
-        (), kinds.HOSTS, "host names accepted in HTTP requests, in addition to IP addresses and names without a dot"
+        (), kinds.HOSTS, "host names accepted in HTTP requests, in addition to IP addresses and local names"
     )
     http_allowed_origins: tuple[str, ...] = _setting(
         (), kinds.ORIGINS, "origins whose web pages may use the HTTP API (CORS), in addition to the broker's own"

@@ -46,6 +46,14 @@ async def test_dns_rebinding_is_refused(http: HttpStage, host: str) -> None:
     assert answer.headers["x-content-type-options"] == "nosniff"
 
 
+async def test_private_domains_of_containers_are_accepted(http: HttpStage) -> None:
+    """Names that only resemble them can be registered, or claimed with mDNS."""
+    for host in ("host.docker.internal:8080", "logmq.shop.svc", "logmq-0.logmq.shop.svc.cluster.local."):
+        assert (await http.client.get("/subjects", headers={"host": host})).status_code == 200
+    for host in ("a.internal.example", "a.svc.example", "a.notsvc", "printer.local"):
+        assert (await http.client.get("/subjects", headers={"host": host})).status_code == 421
+
+
 async def test_names_may_be_allowed(tmp_path: Path) -> None:
     """The setting lists them, in any letter case. Other names are still refused."""
     async with http_stage(tmp_path, http_allowed_hosts=("Broker.Example",)) as http:

@@ -27,6 +27,8 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Methods that change nothing (RFC 9110, 9.2.1)."""
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
 _ANY = "*"
+_PRIVATE_DOMAINS = (".localhost", ".internal", ".svc", ".svc.cluster.local")
+"""Nobody can register a name in these. The rest of .local is not safe: any device nearby can claim it with mDNS."""
 _PREFLIGHT_AGE_S = 600
 _EXPOSED = (
     "ETag, Location, Retry-After, LogMQ-Offset, LogMQ-Next-Offset, LogMQ-Partition, LogMQ-Timestamp,"
@@ -106,10 +108,10 @@ def _host_name(given: str) -> str:
 
 
 def _is_local(name: str) -> bool:
-    """Whether the name is safe from DNS rebinding: it is an IP address, has no dot, or ends in .localhost."""
+    """Whether the name is safe from DNS rebinding: it is an IP address, has no dot, or is in a private domain."""
     if "." not in name and ":" not in name:
         return True
-    if name.endswith(".localhost"):
+    if name.endswith(_PRIVATE_DOMAINS):
         return True
     try:
         ipaddress.ip_address(name)

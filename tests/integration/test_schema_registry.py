@@ -149,6 +149,18 @@ def test_the_command_line_imports_a_registry_and_decodes_with_it() -> None:
         assert ask(target.registry_url, "GET /subjects") == ["a/b", "here", "later", "there"]
 
 
+def test_an_import_copies_a_version_whose_reference_is_gone() -> None:
+    """It is refused only if the reference would name one of the broker's own schemas."""
+    with logmq.Broker() as source, logmq.Broker() as target:
+        ask(source.registry_url, "PUT /mode", {"mode": "IMPORT"})
+        ask(source.registry_url, "POST /subjects/A/versions", holding("A", "gone") | {"id": 5})
+        ask(source.registry_url, "POST /subjects/B/versions", holding("B", "here") | {"id": 6})
+        register(target.registry_url, "here")
+
+        command("schema", "import", source.registry_url, f"--server={target.address}")
+        assert ask(target.registry_url, "GET /subjects") == ["A", "here"]
+
+
 def test_the_command_line_lists_more_than_fits_into_one_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logmq.broker.registry.lookups.REGISTRY_PAGE_SIZE_MAX", 2 * len(record("A")))
     with logmq.Broker() as broker:

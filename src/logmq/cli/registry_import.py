@@ -113,7 +113,7 @@ class Import:
     async def _copy(self, contents: Contents) -> None:
         with progress("importing", len(contents.versions), unit="versions") as shown:
             for subject, number in contents.in_order():
-                if await self._copy_version(subject, number, contents.versions[subject, number]):
+                if await self._copy_version(subject, number, contents):
                     self.imported[subject, number] = None
                 shown.advance(1, 1)
         for subject, number in reversed(self.imported):
@@ -122,11 +122,15 @@ class Import:
         for path, config in contents.configs.items():
             await self._send(path, "PUT", path, config)
 
-    async def _copy_version(self, subject: str, number: int, found: SchemaAnswer) -> bool:
+    async def _copy_version(self, subject: str, number: int, contents: Contents) -> bool:
+        found = contents.versions[subject, number]
         what = f"{subject}, version {number}"
         for one in found.references or ():
+            place = (one.subject, one.version)
+            if one.version == LATEST or place in self.imported:
+                continue
             # The broker may have another schema under that number, with which records would be decoded wrongly.
-            if one.version != LATEST and (one.subject, one.version) not in self.imported:
+            if place in contents.versions or await self._may_have(*place):
                 reason = f"it refers to version {one.version} of subject '{one.subject}', which was not imported"
                 return self._refused(what, reason)
         body = NewSchema(
@@ -134,6 +138,13 @@ class Import:
             found.guid,
         )  # fmt: skip
         return await self._send(what, "POST", f"{subject_path(subject)}/versions", body)
+
+    async def _may_have(self, subject: str, number: int) -> bool:
+        try:
+            await self._link.ask("GET", f"{subject_path(subject)}/versions/{number}?deleted=true")
+        except RequestRefused as error:
+            return not error.code.startswith("404")
+        return True
 
     async def _send(self, what: str, method: str, path: str, body: object = None) -> bool:
         try:

@@ -7,8 +7,8 @@
     descriptor = await checker.serialized(source)    # for `format=serialized`
     await checker.close()
 
-Each call may raise a `SchemaError`; errors.py lists them. The caller resolves references, and refuses missing and
-circular ones. Nothing here opens a file or a connection that a schema names.
+Each call may raise a `SchemaError`; errors.py lists them. The caller resolves references, and refuses missing
+ones. Nothing here opens a file or a connection that a schema names.
 
     checker.py      the calls above
     workers.py      the processes that do the work, so that it never holds up the broker and can be cut off

@@ -35,9 +35,20 @@ class SchemaChecker:
             return (await self._workers.call("serialized", [source]))[0]
 
     async def written_out(self, source: Source) -> str:
-        """The normalized text of an Avro schema with the types of its references in it."""
+        """The text of an Avro schema with the types of its references in it."""
         async with _deadline():
             return (await self._workers.call("written_out", [source]))[0]
+
+    async def fingerprints(self, source: Source, *, loose: bool) -> list[str]:
+        """Checksums that ignore spelling. A client means a stored schema if its first is among those of that one."""
+        _check_size(source)
+        async with _deadline():
+            return await self._workers.call("fingerprints", [source], "loose" if loose else "strict")
+
+    async def field_names(self, source: Source) -> list[str]:
+        """The names of a schema's outermost fields."""
+        async with _deadline():
+            return await self._workers.call("field_names", [source])
 
     async def check(self, new: Source, earlier: Sequence[tuple[int, Source]], level: Level) -> list[str]:
         """Return why `new` may not follow the earlier versions at this level; nothing if it may.

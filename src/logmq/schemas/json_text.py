@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from decimal import Decimal
 from typing import Any, NoReturn
 
@@ -37,6 +38,21 @@ def with_sorted_keys(value: Any) -> Any:
     if isinstance(value, dict):
         return {key: with_sorted_keys(value[key]) for key in sorted(value)}
     return [with_sorted_keys(each) for each in value] if isinstance(value, list) else value
+
+
+def with_doubles(value: Any, *, loose: bool) -> Any:
+    """The same value with its fractions as a client's parser reads them. With `loose`, 1.0 also becomes 1."""
+    if isinstance(value, dict):
+        return {key: with_doubles(part, loose=loose) for key, part in value.items()}
+    if isinstance(value, list):
+        return [with_doubles(part, loose=loose) for part in value]
+    if not isinstance(value, Decimal):
+        return value
+
+    number = float(value) or 0.0  # not all clients keep the sign of zero
+    if not math.isfinite(number):
+        return json.dumps(number)  # Java writes it as a string
+    return int(number) if loose and number.is_integer() else number
 
 
 def _refuse(constant: str) -> NoReturn:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
+from hashlib import sha256
 from importlib import import_module
 from itertools import islice
 from typing import Any, Protocol, Self
 
-from logmq.schemas.errors import MissingExtra
+from logmq.schemas.errors import InvalidSchema, MissingExtra
 from logmq.schemas.limits import MESSAGE_SIZE_MAX, PROBLEMS_MAX
 from logmq.schemas.values import Forms, Level, Problem, Source
 
@@ -23,6 +24,17 @@ class Parsed(Protocol):
         """Its canonical and normalized texts."""
         ...
 
+    def comparable_texts(self, *, loose: bool) -> list[str]:
+        """Its text without differences in spelling, followed by any others that clients may turn it into.
+
+        With `loose`, the differences that normalizing removes are gone too, and so is that between 1 and 1.0.
+        """
+        ...
+
+    def field_names(self) -> list[str]:
+        """The names of its outermost fields."""
+        ...
+
     def problems_reading(self, writer: Self) -> Iterator[Problem]:
         """Why this schema cannot read all that was written with the other."""
         ...
@@ -34,6 +46,17 @@ def forms(source: Source) -> list[str]:
     return [found.canonical, found.normalized]
 
 
+def fingerprints(source: Source, strictness: str) -> list[str]:
+    """Checksums of the comparable texts. `strictness` is "strict" or "loose"."""
+    texts = _parsed(source).comparable_texts(loose=strictness == "loose")
+    return [sha256(text.encode()).hexdigest()[:32] for text in texts]
+
+
+def field_names(source: Source) -> list[str]:
+    """The names of the outermost fields."""
+    return _parsed(source).field_names()
+
+
 def serialized(source: Source) -> list[str]:
     """The descriptor of a Protobuf schema in base64."""
     schema: Any = _parsed(source)
@@ -41,7 +64,7 @@ def serialized(source: Source) -> list[str]:
 
 
 def written_out(source: Source) -> list[str]:
-    """The normalized text of an Avro schema with the types of its references in it."""
+    """The text of an Avro schema with the types of its references in it."""
     schema: Any = _parsed(source)
     return [schema.written_out()]
 
@@ -50,7 +73,12 @@ def problems(new: Source, old: Source, level: Level, old_name: str) -> list[str]
     """Why `new` may not follow `old` at this level, which is not NONE. The messages call the latter `old_name`."""
     if new.type != old.type:
         return [f"SCHEMA_TYPE_CHANGED: {_NEW} is of type {new.type}, but {old_name} is of type {old.type}"]
-    return list(islice(_messages(_parsed(new), _parsed(old), level, old_name), PROBLEMS_MAX))
+    parsed_new = _parsed(new)
+    try:
+        parsed_old = _parsed(old)
+    except InvalidSchema as error:  # it was imported
+        return [shortened(f"UNDECIDABLE: {old_name} cannot be parsed ({error}); use force=true to skip the check")]
+    return list(islice(_messages(parsed_new, parsed_old, level, old_name), PROBLEMS_MAX))
 
 
 def shortened(message: str) -> str:

@@ -44,6 +44,10 @@ def test_every_broker_serves_the_registry_while_its_leaders_are_killed(etcd: Etc
             added = ask(url, f"POST /subjects/R{number}/versions", holding(f"R{number}", "A"))
             assert ask(url, f"POST /subjects/R{number}", holding(f"R{number}", "A")) == added
             assert added["id"] in ask(url, "GET /subjects/A/versions/1/referencedby")
+            ask(url, f"PUT /config/alias{number}", {"alias": f"R{number}"})
+            assert record("A") in ask(url, f"GET /subjects/alias{number}/versions/1?format=resolved")["schema"]
+            assert len(ask(url, f"GET /schemas?aliases=true&subjectPrefix=alias{number}")) == 1
+            ask(url, "DELETE /mode?recursive=true")
             refused = httpx.delete(f"{url}/subjects/A", trust_env=False)
             assert (refused.status_code, refused.json()["error_code"]) == (422, 42206)
             assert ask(url, f"DELETE /subjects/R{number}") == [1]

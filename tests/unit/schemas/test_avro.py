@@ -134,3 +134,37 @@ def test_changes_in_references_count() -> None:
         "MISSING_ENUM_SYMBOLS at R.e: the reader's enum E lacks B, and has no default "
         "(reader: the new schema, writer: version 4)"
     ]
+
+
+def test_references_may_define_the_same_type() -> None:
+    def events(second_money: dict[str, Any]) -> Source:
+        first = record(field("m", record(field("cents", "long"), name="x.Money")), name="A")
+        return avro(["A", "x.B"], {"A": first, "B": record(field("m", second_money), name="x.B")})
+
+    assert forms(events(record(field("cents", {"type": "long"}, doc="d"), name="Money"))).canonical == '["A","x.B"]'
+    with pytest.raises(InvalidSchema, match="the definitions differ"):
+        forms(events(record(field("cents", "int"), name="Money")))
+
+
+@pytest.mark.parametrize(
+    ("kind", "usable", "unusable"),
+    [
+        ("string", "", None),
+        ("int", 1.5, True),
+        ("double", "NaN", "none"),
+        (["string", "null"], None, 1),
+        (["null", "int"], 1, "null"),
+        (enum("A", default="A"), "A", "B"),
+        ({"type": "fixed", "name": "F", "size": 2}, "", 0),
+        ({"type": "array", "items": "int"}, None, ["1"]),
+        ({"type": "map", "values": "int"}, {"a": 1}, [1]),
+        (record(field("x", "int"), field("y", "int", default=0), name="N"), {"x": 1}, {"y": 1}),
+        (["R", "null"], None, {}),
+    ],
+)
+def test_a_new_field_needs_a_default_that_java_can_read(kind: Any, usable: Any, unusable: Any) -> None:
+    old = avro(record())
+    broken = avro(record(field("b", kind, default=unusable)))
+    assert broken_rules(old, avro(record(field("b", kind, default=usable)))) == []
+    assert broken_rules(old, broken) == ["READER_FIELD_MISSING_DEFAULT_VALUE at R.b"]
+    assert broken_rules(broken, broken) == []

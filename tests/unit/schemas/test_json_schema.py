@@ -212,3 +212,35 @@ def test_an_accepted_change_refuses_no_value_of_the_writer(count: int) -> None:
                 refused = [value for value in values if writer.is_valid(value) and not reader.is_valid(value)]
                 assert not refused, json.dumps([old, new])
     assert count < accepted_count < 2 * count
+
+
+@pytest.mark.parametrize("draft", [{}, {"$schema": "https://json-schema.org/draft/2019-09/schema"}, DRAFT_2020])
+@pytest.mark.parametrize("annotation", [{"examples": "x"}, {"$id": "#/properties/a"}])
+def test_malformed_annotations_are_accepted(draft: dict[str, str], annotation: dict[str, str]) -> None:
+    forms(schema(draft | opened(a=annotation, b={"items": opened(c=annotation)})))
+    with pytest.raises(InvalidSchema):
+        forms(schema(draft | {"items": annotation | {"minimum": "1"}}))
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        opened(b={"$ref": "#/$defs/b"}),
+        opened(b={"$ref": "#/$defs/b"}) | {"unevaluatedProperties": False},
+        {"then": opened(b={"$ref": "#/$defs/b"})},
+        {"else": opened(b={"$ref": "#/$defs/b"})},
+    ],
+)
+def test_an_enum_may_grow_beside_an_unchanged_condition(rest: dict[str, Any]) -> None:
+    def with_values(*values: int, condition: str = "a") -> Source:
+        conditional = {"type": "object", "if": {"required": [condition]}, "then": {"required": ["b"]}}
+        return schema(DRAFT_2020 | conditional | rest | {"$defs": {"b": {"enum": values}}})
+
+    assert broken_rules(with_values(1), with_values(1, 2)) == []
+    assert broken_rules(with_values(1, 2), with_values(1)) == ["ENUM_ARRAY_NARROWED at $.b"]
+    assert "UNDECIDABLE at $" in broken_rules(with_values(1), with_values(1, condition="c"))
+
+
+def test_a_property_may_not_become_unevaluated() -> None:
+    rest = DRAFT_2020 | {"if": {"required": ["a"]}, "unevaluatedProperties": False}
+    assert broken_rules(schema(rest | opened(a=STRING)), schema(rest | opened())) == ["UNDECIDABLE at $"]

@@ -116,6 +116,23 @@ def test_the_descriptor_of_a_text_decodes_records() -> None:
     assert file.decode(bytes([4, 0, 0, 0x0A, 2, 0x08, 3]), DecodingBudget()) == {"b": {"n": -2}}
 
 
+@pytest.mark.parametrize("package", ["my-db.inv.t", "db.2024.t", "1db.t"])
+def test_the_names_of_connects_converter_are_accepted_and_decoded(package: str) -> None:
+    schema = proto(f"package {package}; message V {{ int32 address1 = 1; int32 address_1 = 2; V next = 3; }}")
+    normalized = forms(schema).normalized
+    assert forms(source("PROTOBUF", serialized(schema))).normalized == normalized
+
+    file = parse_registered(serialized(schema), [])
+    assert file.type_of(b"\0") == f"{package}.V"
+    assert file.decode(bytes([0, 0x08, 1, 0x10, 2]), DecodingBudget()) == {"address1": 1, "address_1": 2}
+
+
+def test_an_import_that_only_options_use_needs_no_reference() -> None:
+    schema = proto('import "rules.proto"; message A { int32 n = 1 [(rules.min) = 1]; }')
+    assert 'import "rules.proto"' in forms(schema).canonical
+    assert parse_registered(serialized(schema), []).decode(bytes([0, 0x08, 1]), DecodingBudget()) == {"n": 1}
+
+
 def test_only_public_imports_are_passed_on() -> None:
     main, inner = 'import "b.proto"; message A { C c = 1; }', "message C {}"
     assert ".C c = 1" in forms(proto(main, b='import public "c.proto";', c=inner)).normalized

@@ -1,6 +1,7 @@
 """The schema registry: one coordinated table of subjects, versions and schemas (docs/adr/0023-schema-registry.md).
 
 contents.py     what makes two schemas the same, and their GUIDs
+attachments.py  compares their metadata and rules
 ids.py          which id comes next, even after a loss of data
 table.py        the stored state
 lookups.py      finds subjects, versions and schemas in it

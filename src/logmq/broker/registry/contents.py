@@ -25,7 +25,10 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
     metadata: str | None = None
     rule_set: str | None = None
     referenced_ids: tuple[int, ...] = ()
-    """The ids of the schemas in `referenced`: after a permanent deletion, a version number can name another schema."""
+    """The ids of the schemas in `referenced`: after a permanent deletion, a version number can name another schema.
+
+    Empty if one of them was missing when the schema was imported.
+    """
 
     @property
     def referenced(self) -> list[tuple[str, int]]:
@@ -61,6 +64,12 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
         """The properties in its metadata."""
         found = object_of(self.metadata).get("properties")
         return found if isinstance(found, dict) else {}
+
+    @property
+    def reserved_fields(self) -> set[str]:
+        """The names that its metadata forbids for fields."""
+        names = str(self.properties.get("confluent:reserved") or "").split(",")
+        return {name.strip() for name in names} - {""}
 
     @property
     def names_version(self) -> bool:

@@ -8,6 +8,7 @@ from itertools import takewhile
 
 from msgspec import Struct
 
+from logmq.broker.registry.attachments import has_rule
 from logmq.broker.registry.contents import Content
 from logmq.broker.registry.table import RegistryTable, Schema, Version
 from logmq.errors import RegistryError
@@ -85,9 +86,11 @@ def used(table: RegistryTable, key: int | str) -> Used:
 
 
 def matching(table: RegistryTable, versions: list[Version], content: Content) -> Version | None:
-    """The newest of these versions that has this content."""
-    schemas, matches = table.schemas, content.matcher()
-    return next((one for one in reversed(versions) if matches(schemas[one.schema_id].content, one.number)), None)
+    """The newest of these versions that has this content, or else the newest that only adds its number to it."""
+    matches = content.matcher()
+    found = [one for one in reversed(versions) if matches(table.schemas[one.schema_id].content, one.number)]
+    exact = [one for one in found if table.schemas[one.schema_id].content == content]
+    return next(iter(exact or found), None)
 
 
 async def with_properties(table: RegistryTable, subject: str, wanted: Mapping[str, str], *, deleted: bool) -> Found:
@@ -118,14 +121,24 @@ async def subject_names(table: RegistryTable, prefix: str, *, live: bool, delete
 
 
 async def page(
-    table: RegistryTable, subjects: Iterable[str], offset: int, limit: int, *, deleted: bool, latest_only: bool
+    table: RegistryTable,
+    subjects: Iterable[str],
+    offset: int,
+    limit: int,
+    *,
+    deleted: bool,
+    latest_only: bool,
+    rule_type: str,
 ) -> list[Found]:
     """Up to `limit` of the versions of these subjects, from the one at `offset` on. Raises: RegistryError."""
     found: list[Found] = []
     async for subject in Turns().over(subjects):
         versions = versions_of(table, subject, deleted=deleted)[-1 if latest_only else 0 :]
-        found += [with_schema(table, one) for one in versions[offset : offset + limit - len(found)]]
-        offset = max(0, offset - len(versions))
+        candidates = [with_schema(table, one) for one in versions]
+        if rule_type:
+            candidates = [one async for one in in_turns(candidates, 10) if has_rule(one.schema.content, rule_type)]
+        found += candidates[offset : offset + limit - len(found)]
+        offset = max(0, offset - len(candidates))
         if len(found) == limit:
             break
     if sum([one.schema.content.size for one in found]) > REGISTRY_PAGE_SIZE_MAX:

@@ -12,7 +12,7 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
-from logmq.broker.registry import lookups, settings
+from logmq.broker.registry import attachments, lookups, settings
 from logmq.broker.registry.checks import Checks, invalid_schema, pinned
 from logmq.broker.registry.contents import Content, json_text, merged
 from logmq.broker.registry.coordinator import Author, Coordinator
@@ -20,6 +20,7 @@ from logmq.broker.registry.lookups import Found
 from logmq.broker.registry.settings import IMPORT, SubjectConfig
 from logmq.broker.registry.table import WRITING, Deleted, RegistryTable, Row, Schema, Version
 from logmq.errors import RegistryError, RetriableError
+from logmq.turns import in_turns
 from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode
 
 
@@ -75,7 +76,7 @@ class Registrar:
         lookups.check_subject(self._table, self._subject, deleted=deleted)
         content = await self._canonical(self._given.content)
         found = self._existing(content, lookups.versions_of(self._table, self._subject, deleted=deleted))
-        found = found or await self._written_out(content, deleted=deleted)
+        found = found or await self._equivalent(content, deleted=deleted, loose=True)
         if found is None:
             raise lookups.schema_not_found()
         return found
@@ -98,7 +99,7 @@ class Registrar:
         content = await self._canonical(self._text_or_latest())
         found = self._registered(content)
         if found is None and self._given.id is None and not self._given.version:
-            found = await self._written_out(content, deleted=False)
+            found = await self._equivalent(content, deleted=False, loose=False)
         if found is not None:
             return Outcome(found, is_new=False)
         async with self._table.lock(("subject", self._subject)):
@@ -125,6 +126,12 @@ class Registrar:
     async def _canonical(self, content: Content) -> Content:
         if not content.text.strip():
             raise RegistryError(ErrorCode.INVALID_SCHEMA, "Empty schema")
+        if self._given.id is not None and settings.in_effect(self._table, "mode", self._subject) == IMPORT:
+            stored = self._table.schemas.get(self._given.id)
+            if stored is not None and stored.content == content:  # even if a missing reference has arrived since
+                return content
+            return await self._checks.imported(self._table, content)
+
         normalize = self._given.normalize or settings.config_of(self._table, self._subject).normalize
         content = pinned(self._table, content, deleted=True)
         return await self._checks.canonical(self._table, content, normalize=normalize and self._given.id is None)
@@ -152,12 +159,20 @@ class Registrar:
         )
         return None if found is None else lookups.with_schema(table, found)
 
-    async def _written_out(self, content: Content, *, deleted: bool) -> Found | None:
-        """The version that is this schema if its references are written out."""
-        table, subject = self._table, self._subject
-        versions = [lookups.with_schema(table, one) for one in lookups.versions_of(table, subject, deleted=deleted)]
-        content = await self._checks.with_references(table, content, versions)
-        return self._existing(content, lookups.versions_of(table, subject, deleted=deleted))
+    async def _equivalent(self, content: Content, *, deleted: bool, loose: bool) -> Found | None:
+        """The newest version that is this schema in another spelling. See `Checks.equivalents`."""
+        table = self._table
+        versions = lookups.versions_of(table, self._subject, deleted=deleted)
+        candidates = [lookups.with_schema(table, one) for one in versions]
+        candidates = await self._checks.equivalents(table, content, candidates, loose=loose)
+
+        for wanted in (content, self._completed(content)):
+            async for one in in_turns(reversed(candidates), 10):
+                number = one.version.number
+                still_exists = lookups.version_or_none(table, self._subject, number, deleted=deleted) == one.version
+                if still_exists and attachments.are_same(wanted, one.schema.content, number):
+                    return one
+        return None
 
     def _registered(self, content: Content) -> Found | None:
         """The version that makes this registration a repetition."""
@@ -207,7 +222,7 @@ class Registrar:
         table, owner = self._table, author.principal
         if _Basis.of(table, self._subject) != basis:
             return None
-        if pinned(table, content, deleted=basis.mode == IMPORT) != content:
+        if content.referenced_ids and pinned(table, content, deleted=basis.mode == IMPORT) != content:
             raise RetriableError("a version that the schema refers to was replaced while it was checked")
         if self._given.id is not None:
             schema = self._imported(self._given.id, content, number, owner)

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from logmq.broker.registry import deleting, lookups, settings
-from logmq.broker.registry.checks import Checks
+from logmq.broker.registry.checks import Checks, Resolved
 from logmq.broker.registry.coordinator import Author, Coordinator
 from logmq.broker.registry.lookups import Found, Used
 from logmq.broker.registry.registering import Outcome, Registrar, Submission
-from logmq.broker.registry.table import WRITING, RegistryTable, Setting, SettingKind, Version
+from logmq.broker.registry.table import GLOBAL, WRITING, RegistryTable, Setting, SettingKind, Version
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.broker.topic_logs import TopicLogs
@@ -24,6 +24,7 @@ from logmq.errors import RegistryError, RequestError, RetriableError, UnknownTop
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore, Meta
+from logmq.turns import in_turns
 from logmq.wire.http.registry import LATEST
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
@@ -132,6 +133,13 @@ class Registry:
             self._cache_size += used.schema.content.size + REGISTRY_ROW_SIZE * len(used.versions)
         return used
 
+    @routed("registry.resolved", key=_only_partition)
+    async def resolved(self, schema_id: int) -> Resolved:
+        """See `Checks.resolved`."""
+        table = (await self._coordinator()).table
+        with _doubting_refusals(table):
+            return await self._checks.resolved(table, lookups.used(table, schema_id).schema.content)
+
     @routed("registry.max_id")
     async def max_id(self, partition: int) -> int:
         """The id before the one that the next new schema gets."""
@@ -151,10 +159,14 @@ class Registry:
         return await lookups.subject_names(await self._table(), prefix, live=live, deleted=deleted)
 
     @routed("registry.page", key=_only_partition)
-    async def page(self, subjects: list[str], offset: int, limit: int, deleted: bool, latest_only: bool) -> list[Found]:
+    async def page(
+        self, subjects: list[str], offset: int, limit: int, deleted: bool, latest_only: bool, rule_type: str = ""
+    ) -> list[Found]:
         """See `lookups.page`."""
         table = await self._table()
-        return await lookups.page(table, subjects, offset, limit, deleted=deleted, latest_only=latest_only)
+        return await lookups.page(
+            table, subjects, offset, limit, deleted=deleted, latest_only=latest_only, rule_type=rule_type
+        )
 
     @routed("registry.versions", key=_only_partition)
     async def versions(self, subject: str, deleted: bool) -> list[Version]:
@@ -235,6 +247,27 @@ class Registry:
     async def setting(self, subject: str, kind: SettingKind, inherited: bool) -> str | None:
         """A subject's own config or mode, or with `inherited` the one that applies to it."""
         return (settings.in_effect if inherited else settings.own)(await self._table(), kind, subject)
+
+    @routed("registry.alias_target", key=_only_partition)
+    async def alias_target(self, subject: str) -> str:
+        """See `settings.alias_target`."""
+        return settings.alias_target((await self._coordinator()).table, subject)
+
+    @routed("registry.aliases", key=_only_partition)
+    async def aliases(self, prefix: str) -> dict[str, str]:
+        """The aliases with a prefix, and the subjects that they stand for."""
+        table = await self._table()
+        return {
+            name: target
+            async for _, name in in_turns(list(table.settings), 100)
+            if name.startswith(prefix) and (target := settings.alias_target(table, name))
+        }
+
+    @routed("registry.subjects_with", key=_only_partition)
+    async def subjects_with(self, kind: SettingKind) -> list[str]:
+        """The subjects that have a config or a mode of their own."""
+        keys = list((await self._table()).settings)
+        return [name async for its_kind, name in in_turns(keys) if its_kind == kind and name != GLOBAL]
 
     @routed("registry.set", key=_only_partition)
     async def change_setting(self, subject: str, kind: SettingKind, value: str, author: Author, force: bool) -> None:

@@ -28,6 +28,8 @@ class SubjectConfig(Struct, frozen=True, rename="camel"):
 
     compatibility_level: Level = "BACKWARD"
     normalize: bool = False
+    validate_fields: Any = False
+    """It counts only if it is true: stored configs may have any value here."""
     compatibility_group: str | None = None
     """A property of the metadata: only versions with the same value of it have to be compatible."""
     default_metadata: dict[str, Any] | None = None
@@ -46,8 +48,21 @@ class _Inherited(Struct, rename="camel"):
 
 
 def own(table: RegistryTable, kind: SettingKind, subject: str) -> str | None:
-    """The config or mode of exactly this subject. The registry always has one."""
-    return in_effect(table, kind, GLOBAL) if subject == GLOBAL else table.setting(kind, subject)
+    """The config or mode of exactly this subject. The registry always has one, and a config always has a level."""
+    if subject == GLOBAL:
+        return in_effect(table, kind, GLOBAL)
+    found = table.setting(kind, subject)
+    if found is None or kind == "mode":
+        return found
+    return json_text(object_of(found) | {LEVEL: config_of(table, subject).compatibility_level})
+
+
+def alias_target(table: RegistryTable, subject: str) -> str:
+    """The subject for which this one is an alias, or an empty string. An alias never hides stored versions."""
+    if subject == GLOBAL or subject in table.subjects:
+        return ""
+    target = object_of(table.setting("config", subject)).get("alias")
+    return target if isinstance(target, str) else ""
 
 
 def in_effect(table: RegistryTable, kind: SettingKind, subject: str) -> str:

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError, Message
 from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number
 from logmq.payloads.framing import message_indexes
 from logmq.payloads.plain import binary, readable
-from logmq.payloads.protobuf.descriptors import pool_of
+from logmq.payloads.protobuf.descriptors import name_in_pool, pool_of
 from logmq.payloads.protobuf.fields import is_repeated
 
 _MAIN = "logmq/schema.proto"
@@ -115,7 +115,7 @@ class ProtobufFile:
         indexes, body = message_indexes(data)
         name = self._name_at(indexes)
         if name not in self._types:
-            self._types[name] = ProtobufMessage(self._pool.FindMessageTypeByName(name))
+            self._types[name] = ProtobufMessage(self._pool.FindMessageTypeByName(name_in_pool(name)))
         return self._types[name].decode(body, budget)
 
     def _name_at(self, indexes: Sequence[int]) -> str:

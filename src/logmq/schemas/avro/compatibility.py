@@ -17,12 +17,15 @@ import avro.schema
 
 from logmq.payloads.avro.names import full_name, resolved
 from logmq.payloads.avro.source import PRIMITIVES
+from logmq.schemas.avro.defaults import Defaults
 from logmq.schemas.avro.types import CONTENT, NAMED, RECORDS, Types
 from logmq.schemas.errors import InvalidSchema
 from logmq.schemas.values import Problem
 
 _NO_SPACE = "__."
 """The namespace that the library is told for types that have none."""
+_UNUSABLE_DEFAULT = "unusable_default"
+"""The property that marks a field whose default the library is not told."""
 
 
 def library_schema(types: Types) -> avro.schema.Schema:
@@ -65,6 +68,7 @@ class _Essentials:
 
     def __init__(self, types: Types) -> None:
         self._definitions = types.definitions
+        self._defaults = Defaults(types.definitions)
         self._written: set[str] = set()
 
     def type(self, schema: Any, space: str) -> Any:
@@ -97,7 +101,11 @@ class _Essentials:
         return written | {"name": _in_full(name, ""), "aliases": aliases}
 
     def _field(self, field: dict[str, Any], space: str) -> dict[str, Any]:
-        written = {key: field[key] for key in ("name", "default", "aliases") if key in field}
+        written: dict[str, Any] = {key: field[key] for key in ("name", "aliases") if key in field}
+        if self._defaults.is_usable(field, space):
+            written["default"] = field["default"]
+        elif "default" in field:
+            written[_UNUSABLE_DEFAULT] = True
         return written | {"type": self.type(field["type"], space), "order": str(field.get("order", "ignore")).lower()}
 
 
@@ -165,7 +173,10 @@ class _Explanation:
             if (written := avro.compatibility.lookup_writer_field(writer, field)) is not None:
                 yield from self.of(field.type, written.type, f"{place}.{field.name}")
             elif not field.has_default:
-                reason = f"the reader's field '{field.name}' has no default value, and the writer lacks it"
+                fault = "no default value"
+                if field.get_prop(_UNUSABLE_DEFAULT):
+                    fault = f"a default that is not a valid {_name(field.type)}"
+                reason = f"the reader's field '{field.name}' has {fault}, and the writer lacks it"
                 yield Problem("READER_FIELD_MISSING_DEFAULT_VALUE", f"{place}.{field.name}", reason)
 
 

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from logmq.errors import shown
 from logmq.payloads.avro.names import full_name, resolved
 from logmq.payloads.avro.source import PRIMITIVES
+from logmq.schemas.avro.defaults import default_of
 from logmq.schemas.avro.types import CONTENT, NAMED, Types
-from logmq.schemas.json_text import with_sorted_keys, write_json
+from logmq.schemas.errors import InvalidSchema
+from logmq.schemas.json_text import with_doubles, with_sorted_keys, write_json
 
 _OF_TYPES = frozenset({"doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"})
 _OF_ENUMS = _OF_TYPES | {"default"}
@@ -24,8 +27,30 @@ def text_of(types: Types, *, normalize: bool) -> str:
 
 
 def written_out(types: Types) -> str:
-    """The normalized text with the types of its references in it."""
-    return write_json(_Writer(types, True, set()).type(types.root, ""))
+    """The text with the types of its references in it."""
+    return write_json(_Writer(types, False, set()).type(types.root, ""))
+
+
+def comparable_text(types: Types, *, loose: bool) -> str:
+    """The written-out text without the differences in how clients spell it."""
+    value = with_doubles(_ComparableWriter(types, loose, set()).type(types.root, ""), loose=loose)
+    return write_json(with_sorted_keys(value) if loose else value)
+
+
+def check_repeated(types: Types) -> None:
+    """As in Java, the definitions of one type may differ only in documentation and aliases. Raises: InvalidSchema."""
+    writer = _ComparableWriter(types, True, set(types.definitions))
+
+    def essentials(name: str, schema: dict[str, Any]) -> Any:
+        written = writer.definition(name, schema, "")
+        for part in (written, *written.get("fields", ())):
+            part.pop("doc", None)
+            part.pop("aliases", None)
+        return with_doubles(written, loose=True)
+
+    for name, schema in types.repeated:
+        if essentials(name, schema) != essentials(name, types.definitions[name]):
+            raise InvalidSchema(f"the type {shown(name)} is defined twice, and the definitions differ")
 
 
 class _Writer:
@@ -50,7 +75,9 @@ class _Writer:
         if name in self._written:
             return _relative(name, outer_space)
         self._written.add(name)
-        schema = self._definitions[name]
+        return self.definition(name, self._definitions[name], outer_space)
+
+    def definition(self, name: str, schema: dict[str, Any], outer_space: str) -> dict[str, Any]:
         space, _, short_name = name.rpartition(".")
         written = {"type": schema["type"], "name": short_name}
         if space != outer_space:
@@ -69,7 +96,7 @@ class _Writer:
         written = {"name": field["name"], "type": self.type(field["type"], space), **_doc(field)}
         if "default" in field:
             written["default"] = field["default"]
-        if (order := field.get("order", "ascending").lower()) != "ascending":
+        if (order := str(field.get("order", "ascending")).lower()) != "ascending":
             written["order"] = order
         return written | self._aliases(field.get("aliases", [])) | self._properties(field, _OF_FIELDS)
 
@@ -80,6 +107,18 @@ class _Writer:
     def _properties(self, schema: dict[str, Any], reserved: frozenset[str]) -> dict[str, Any]:
         properties = {key: value for key, value in schema.items() if key not in reserved}
         return with_sorted_keys(properties) if self._normalize else properties
+
+
+class _ComparableWriter(_Writer):
+    """Also makes the changes that Java's parser makes. Stored texts lack them, and have to stay as they are."""
+
+    def _field(self, field: dict[str, Any], space: str) -> dict[str, Any]:
+        if "default" in field:
+            field = field | {"default": default_of(field)}
+        return super()._field(field, space)
+
+    def _aliases(self, aliases: list[str]) -> dict[str, Any]:
+        return super()._aliases([alias.removeprefix(".") for alias in aliases])
 
 
 def _doc(schema: dict[str, Any]) -> dict[str, Any]:

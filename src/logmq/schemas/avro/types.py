@@ -34,22 +34,24 @@ class Types:
     """The named types of the schema and its references, by their full names."""
     referenced: frozenset[str]
     """The full names of those that the references define."""
+    repeated: list[tuple[str, dict[str, Any]]]
+    """The later definitions of types that several of the texts define, with their full names."""
 
 
 def read_types(source: Source) -> Types:
     """Read a schema and its references. Raises: InvalidSchema."""
     finder = _Finder()
     for text in dict.fromkeys(text for _, text in source.references):
-        finder.visit(_read(text), "")
+        finder.visit_document(_read(text))
     referenced = frozenset(finder.definitions)
     root = _read(source.text)
     if is_json_schema(root):
         raise InvalidSchema('this is a JSON Schema, not an Avro schema; set "schemaType" to "JSON"')
-    finder.visit(root, "")
+    finder.visit_document(root)
     for name, space in finder.uses:
         if resolved(name, space, finder.definitions) not in finder.definitions:
             raise InvalidSchema(f"the type {shown(name)} is not defined in the schema or in its references")
-    return Types(root, finder.definitions, referenced)
+    return Types(root, finder.definitions, referenced, finder.repeated)
 
 
 def _read(text: str) -> Any:
@@ -63,6 +65,12 @@ class _Finder:
     def __init__(self) -> None:
         self.definitions: Definitions = {}
         self.uses: list[tuple[str, str]] = []
+        self.repeated: list[tuple[str, dict[str, Any]]] = []
+        self._in_document: set[str] = set()
+
+    def visit_document(self, schema: Any) -> None:
+        self._in_document.clear()
+        self.visit(schema, "")
 
     def visit(self, schema: Any, space: str) -> None:
         if isinstance(schema, str):
@@ -85,9 +93,11 @@ class _Finder:
         else:
             _attribute(schema, "namespace", str, f"the {schema['type']}")
         name = full_name(schema, space)
-        if name in self.definitions:
+        if name in self._in_document:
             raise InvalidSchema(f"the type {shown(name)} is defined twice")
-        self.definitions[name] = schema
+        self._in_document.add(name)
+        if self.definitions.setdefault(name, schema) is not schema:
+            self.repeated.append((name, schema))
         owner = f"the {schema['type']} {shown(name)}"
         _check_name(name.rpartition(".")[2], owner)  # any namespace is accepted: many in use have hyphens
         _check_aliases(schema, owner)

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from logmq.schemas.json_schema.compatibility import problems
 from logmq.schemas.json_schema.documents import Documents
 from logmq.schemas.json_schema.nodes import graph_of
-from logmq.schemas.json_text import with_sorted_keys, write_json
+from logmq.schemas.json_text import with_doubles, with_sorted_keys, write_json
 from logmq.schemas.values import Forms, Problem, Source
 
 
@@ -28,6 +28,15 @@ class ParsedJsonSchema:
     def forms(self) -> Forms:
         """Its canonical and normalized texts."""
         return Forms(write_json(self._value), write_json(with_sorted_keys(self._value)))
+
+    def comparable_texts(self, *, loose: bool) -> list[str]:
+        """See `Parsed.comparable_texts`."""
+        value = with_doubles(self._value, loose=loose)
+        return [write_json(with_sorted_keys(value) if loose else value)]
+
+    def field_names(self) -> list[str]:
+        """The names of its outermost properties."""
+        return list(self._value.get("properties", ())) if isinstance(self._value, dict) else []
 
     def problems_reading(self, writer: ParsedJsonSchema) -> Iterator[Problem]:
         """Why this schema may refuse a value that the other accepts."""

@@ -24,6 +24,8 @@ _META_SCHEMAS = {
 _DEFAULT_DRAFT = 7
 _TOLERATED = ("uniqueItems", "minItems")
 """Confluent accepts lists that are empty or have duplicates, such as `"required": []` in draft 4."""
+_TOLERATED_FOR_KEYWORDS = (["examples", "type"], ["$comment", "type"], ["deprecated", "type"], ["$id", "pattern"])
+"""Rules of the meta-schemas that generators break, and that do not affect which values a schema accepts."""
 
 
 class Context(NamedTuple):
@@ -111,9 +113,15 @@ class Documents:
         self._validated.add(id(schema))
         if not (validator := _meta_validator(draft)).is_valid(schema):
             for error in validator.iter_errors(schema):
-                if error.schema_path[-1] not in _TOLERATED:
+                if not _is_tolerated(error):
                     place = "/".join(["#", *map(str, error.instance_path)])
                     raise InvalidSchema(f"the JSON Schema is invalid at {place}: {error.message}")
+
+
+def _is_tolerated(error: jsonschema_rs.ValidationError) -> bool:
+    if isinstance(error.kind, jsonschema_rs.ValidationErrorKind.AnyOf):  # as for anything below `items`
+        return any(all(map(_is_tolerated, errors)) for errors in error.kind.context)
+    return error.schema_path[-1] in _TOLERATED or error.schema_path[-2:] in _TOLERATED_FOR_KEYWORDS
 
 
 def _draft_of(document: Any) -> int:

@@ -239,6 +239,20 @@ class KeywordCheck:
         elif all(self._comparison.problems(each, [refused]) for each in written):
             yield Problem("NOT_TYPE_EXTENDED", "", "the reader's \"not\" may exclude more than the writer's")
 
+    def _if(self, nodes: list[Node]) -> Iterator[Problem]:
+        """Under the same condition, a value takes the same branch in both schemas."""
+        condition, then, otherwise = nodes
+        found = [_undecidable("if")]
+        for written_condition, written_then, written_otherwise in self._written("if"):
+            if self._comparison.is_same(condition, written_condition):
+                found = [*self._branch(then, written_then), *self._branch(otherwise, written_otherwise)]
+                if not found:
+                    return
+        yield from found
+
+    def _branch(self, reader: Node, written: Node) -> list[Problem]:
+        return self._comparison.problems(reader, [*self._writer, written])
+
     def _opaque(self, keywords: dict[str, Any]) -> Iterator[Problem]:
         for keyword, value in keywords.items():
             if not any(self._comparison.is_same(value, each.get(keyword)) for each in self._written("opaque")):
@@ -256,6 +270,7 @@ _CHECKS = {
     "dependentRequired": KeywordCheck._dependent_required,
     "dependentSchemas": KeywordCheck._dependent_schemas,
     "not": KeywordCheck._not,
+    "if": KeywordCheck._if,
     "opaque": KeywordCheck._opaque,
 }
 

@@ -8,6 +8,7 @@ A node has these keywords. Those that are not listed have their usual values.
     prefixItems, items    as in draft 2020-12, and likewise dependentRequired and dependentSchemas
     anyOf                 also for `oneOf`; a node that has it has nothing else
     allOf                 likewise alone; it joins a schema's own keywords, its alternatives and its `$ref`
+    if                    the nodes of `if`, `then` and `else`
     opaque                what can only be compared for equality, by its name
 """
 
@@ -114,7 +115,7 @@ class _Builder:
         root = self._node(self._documents.root)
         while self._unfilled:
             node, schema = self._unfilled.pop()
-            own = dict(self._keywords(node, schema, self._documents.context_of(schema)))
+            own = dict(self._keywords(schema, self._documents.context_of(schema)))
             others = own.pop("allOf", None)
             node.keywords.update(own if others is None else {"allOf": [Node(own), *others]})
         _refuse_endless_references(self._nodes.values())
@@ -130,7 +131,7 @@ class _Builder:
             self._unfilled.append((self._nodes[id(schema)], schema))
         return self._nodes[id(schema)]
 
-    def _keywords(self, node: Node, schema: dict[str, Any], context: Context) -> Iterator[tuple[str, Any]]:
+    def _keywords(self, schema: dict[str, Any], context: Context) -> Iterator[tuple[str, Any]]:
         if context.draft <= 7 and "$ref" in schema:
             schema = {"$ref": schema["$ref"]}  # these drafts ignore the rest
         schema = {name: value for name, value in schema.items() if _is_in_draft(name, context.draft)}
@@ -142,9 +143,11 @@ class _Builder:
         yield from self._of_objects(schema)
         if "not" in schema:
             yield "not", self._node(schema["not"])
+        if "if" in schema:
+            yield "if", [self._node(schema.get(keyword, True)) for keyword in ("if", "then", "else")]
         if parts := [*self._combined(schema), *self._referenced(schema, "$ref", context)]:
             yield "allOf", parts
-        if opaque := dict(self._opaque(node, schema, context)):
+        if opaque := dict(self._opaque(schema, context)):
             yield "opaque", opaque
 
     def _of_arrays(self, schema: dict[str, Any]) -> Iterator[tuple[str, Any]]:
@@ -191,15 +194,26 @@ class _Builder:
         target = self._documents.target_of(reference, context)
         yield Node({"opaque": {keyword: reference}}) if target is None else self._node(target)
 
-    def _opaque(self, node: Node, schema: dict[str, Any], context: Context) -> Iterator[tuple[str, Any]]:
-        if "if" in schema:
-            yield "if", [self._node(schema.get(keyword, True)) for keyword in ("if", "then", "else")]
+    def _opaque(self, schema: dict[str, Any], context: Context) -> Iterator[tuple[str, Any]]:
         for keyword in ("$dynamicRef", "$recursiveRef"):
             yield from ((keyword, target) for target in self._referenced(schema, keyword, context))
         for keyword in ("unevaluatedProperties", "unevaluatedItems"):
             is_entangled = not _APPLICATORS.isdisjoint(schema) or (keyword.endswith("Items") and "contains" in schema)
             if schema.get(keyword, True) is not True and is_entangled:
-                yield keyword, [self._node(schema[keyword]), node]  # it is equal only if the whole schema is
+                yield keyword, [self._node(schema[keyword]), self._evaluating(schema, context)]
+
+    def _evaluating(self, schema: dict[str, Any], context: Context) -> dict[str, Any]:
+        """The parts of a schema that decide which properties and items count as evaluated."""
+        own = dict([*self._of_objects(schema), *self._of_arrays(schema)])
+        references = ("$ref", "$dynamicRef", "$recursiveRef")
+        return {
+            "names": [sorted(own.get(keyword, ())) for keyword in ("properties", "patternProperties")],
+            "count": len(own.get("prefixItems", ())),
+            "rest": ["additionalProperties" in own, "items" in own],
+            "applied": [own.get("contains"), own.get("dependentSchemas"), *self._combined(schema)],
+            "conditions": {name: self._node(schema[name]) for name in ("if", "then", "else") if name in schema},
+            "references": [list(self._referenced(schema, keyword, context)) for keyword in references],
+        }
 
 
 def _is_in_draft(keyword: str, draft: int) -> bool:

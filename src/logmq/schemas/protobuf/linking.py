@@ -29,6 +29,8 @@ class Linker:
         """The same without the well-known files, which need no reference."""
         self.types: Declared = {}
         """What all files declare, by full names."""
+        self.missing: list[str] = []
+        """Imports without a reference. As in Confluent's registry, they are allowed unless their types are needed."""
 
     def link(self, path: str, file: tree.File, *, is_registered: bool = True) -> tree.File:
         """Link a file, after the files that it imports. Raises: InvalidSchema."""
@@ -42,9 +44,18 @@ class Linker:
                 exported = imported | exported
         self._exported[path] = exported
         self.types |= own
-        self.files[path] = _Scope(visible, file.package).file(file)
-        if is_registered:
-            self.registered[path] = self.files[path]
+        if not is_registered:  # it comes from a descriptor, which has full names
+            self.files[path] = file
+            return file
+
+        try:
+            self.files[path] = _Scope(visible, file.package).file(file)
+        except InvalidSchema as error:
+            if not self.missing:
+                raise
+            hint = f"it imports {shown(self.missing[0])}, but has no reference with that name"
+            raise InvalidSchema(f"{error}; {hint}") from None
+        self.registered[path] = self.files[path]
         return self.files[path]
 
     def _import(self, path: str) -> Declared:
@@ -57,7 +68,8 @@ class Linker:
         elif (file := well_known_file(path)) is not None:
             self.link(path, file, is_registered=False)
         else:
-            raise InvalidSchema(f"the Protobuf schema imports {shown(path)}, but has no reference with that name")
+            self.missing.append(path)
+            self._exported[path] = {}
         return self._exported[path]
 
 

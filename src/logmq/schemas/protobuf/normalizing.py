@@ -31,6 +31,11 @@ def normalized(file: tree.File) -> tree.File:
     )
 
 
+def positions(owner: tree.File | tree.Message) -> list[object]:
+    """Where the message types are. Normalizing removes the entry types of maps, which moves those after them."""
+    return [(index, positions(each)) for index, each in enumerate(owner.messages) if not _is_map_entry(each)]
+
+
 def _message(message: tree.Message, outer_scope: str) -> tree.Message:
     scope = tree.joined(outer_scope, message.name)
     entries = {f".{scope}.{each.name}": each for each in message.messages if _is_map_entry(each)}

@@ -11,10 +11,9 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
 
-from antlr4 import CommonTokenStream, InputStream
+from antlr4 import CommonTokenStream
 from antlr4.error.ErrorListener import ErrorListener
 from antlr4.ListTokenSource import ListTokenSource
-from proto_schema_parser.antlr.ProtobufLexer import ProtobufLexer
 from proto_schema_parser.antlr.ProtobufParser import ProtobufParser
 
 from logmq.errors import shown
@@ -22,6 +21,7 @@ from logmq.schemas.errors import InvalidSchema, SchemaTooLarge
 from logmq.schemas.limits import PROTOBUF_DEPTH_MAX, PROTOBUF_FILES_KEPT, PROTOBUF_TOKENS_MAX
 from logmq.schemas.protobuf import tree
 from logmq.schemas.protobuf.literals import integer, unquoted
+from logmq.schemas.protobuf.tokens import tokens_of
 
 _STRING_OR_COMMENT = re.compile(r"""("(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?)|//[^\n]*|/\*(?s:.*?)(?:\*/|(\Z))""")
 _TOKEN = re.compile(r"""\w+|"(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?|\S""")
@@ -36,9 +36,11 @@ def read_file(text: str) -> tree.File:
     if not text.strip():
         raise InvalidSchema("the Protobuf schema is empty")
     _check_limits(text)
-    lexer = _refusing(ProtobufLexer(InputStream(_with_lists_wrapped(text))))
-    tokens = [token for token in lexer.getAllTokens() if token.channel == 0]
-    return _file(_refusing(ProtobufParser(CommonTokenStream(ListTokenSource(tokens)))).file_())
+    tokens = list(tokens_of(_with_lists_wrapped(text)))
+    parser = ProtobufParser(CommonTokenStream(ListTokenSource(tokens)))
+    parser.removeErrorListeners()  # by default, the library prints errors and goes on
+    parser.addErrorListener(_Refusal())
+    return _file(parser.file_())
 
 
 def _without_comment(match: re.Match[str]) -> str:
@@ -80,13 +82,6 @@ class _Refusal(ErrorListener):  # type: ignore[misc]
     def syntaxError(self, _parser: Any, _token: Any, line: int, column: int, message: str, _error: Any) -> None:  # noqa: N802
         reason = message.partition(" expecting {")[0].replace("no viable alternative at input", "unexpected")
         raise InvalidSchema(f"the Protobuf schema has a syntax error in line {line}, column {column + 1}: {reason}")
-
-
-def _refusing(recognizer: Any) -> Any:
-    """By default, the library prints errors and goes on."""
-    recognizer.removeErrorListeners()
-    recognizer.addErrorListener(_Refusal())
-    return recognizer
 
 
 def _all(elements: Iterable[Any], *rules: str) -> list[Any]:

@@ -129,6 +129,7 @@ class SchemaAnswer(Struct, frozen=True, rename="camel", omit_defaults=True, kw_o
     """When the version was registered, in milliseconds since 1970."""
     deleted: bool | None = None
     max_id: int | None = None
+    aliases: list[str] | None = None
 
 
 class SkippedIds(Struct, frozen=True, rename="camel"):

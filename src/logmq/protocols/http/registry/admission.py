@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.registry.table import GLOBAL
+from logmq.errors import RequestError
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.admission import check_encoding
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.calls.counting import counted
 from logmq.protocols.http.calls.throttling import wait_for_quota
-from logmq.protocols.http.registry.requests import subject_of
+from logmq.protocols.http.registry.requests import reading, subject_of, unqualified
 from logmq.protocols.http.requests.bodies import JSON
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import MEDIA_TYPE
@@ -24,6 +27,7 @@ def checked(route: ApiRoute) -> Endpoint:
     time, and fails if it cannot get a schema. Bodies count as produced, and responses as fetched.
     """
     has_body = route.call.method in {"POST", "PUT"}
+    follows_aliases = "/subjects/{subject}" in route.call.path
 
     async def checking(request: Request) -> Response:
         _check_rights(request, route)
@@ -32,6 +36,9 @@ def checked(route: ApiRoute) -> Endpoint:
             check_encoding(request)
         if (bucket := rates.produce if has_body else rates.fetch) is not None:
             await wait_for_quota("produce" if has_body else "fetch", bucket)
+        if follows_aliases and (target := await _alias_target(request)):
+            request.path_params["subject"] = target
+            _check_rights(request, route)
         response = await route.endpoint(request)
         accepted = request.headers.get("accept", "")
         if JSON in accepted and MEDIA_TYPE not in accepted:
@@ -41,6 +48,12 @@ def checked(route: ApiRoute) -> Endpoint:
         return response
 
     return counted(route, checking)
+
+
+async def _alias_target(request: Request) -> str:
+    with suppress(RequestError):  # during an upgrade, the registry's leader may not know this call yet
+        return unqualified(await (await reading(request)).alias_target(subject_of(request)))
+    return ""
 
 
 def _check_rights(request: Request, route: ApiRoute) -> None:

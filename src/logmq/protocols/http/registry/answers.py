@@ -6,10 +6,15 @@ from typing import Any
 
 import msgspec
 from msgspec import Raw
+from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.registry.lookups import Found
 from logmq.broker.registry.table import Schema, Version
+from logmq.errors import RegistryError, RequestError
+from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.registry.requests import parameter, reading
+from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import MEDIA_TYPE, NULL, SchemaAnswer
 
 
@@ -18,9 +23,26 @@ def answer(content: Any) -> Response:
     return Response(msgspec.json.encode(content), media_type=MEDIA_TYPE)
 
 
-def answer_text(schema: Schema) -> Response:
+async def formatted(request: Request, schema: Schema) -> Schema:
+    """With `format=resolved`, an Avro schema with its references written out. Raises: NotAuthorized, RegistryError."""
+    content = schema.content
+    if not content.references or content.type != "AVRO" or parameter(request, "format").lower() != "resolved":
+        return schema
+    try:
+        resolved = await (await reading(request)).resolved(schema.id)
+    except RegistryError:
+        raise
+    except RequestError:  # during an upgrade, the registry's leader may not know this call yet
+        return schema
+
+    for subject in sorted(resolved.subjects):
+        access_of(request).require(Operation.READ, ResourceType.SUBJECT, subject)
+    return msgspec.structs.replace(schema, content=msgspec.structs.replace(content, text=resolved.text))
+
+
+async def answer_text(request: Request, schema: Schema) -> Response:
     """A response with nothing but the text of a schema."""
-    return Response(schema.content.text, media_type=MEDIA_TYPE)
+    return Response((await formatted(request, schema)).content.text, media_type=MEDIA_TYPE)
 
 
 def schema_answer(schema: Schema, version: Version | None = None, max_id: int | None = None) -> SchemaAnswer:
@@ -42,6 +64,6 @@ def schema_answer(schema: Schema, version: Version | None = None, max_id: int | 
     )
 
 
-def answer_version(found: Found) -> Response:
+async def answer_version(request: Request, found: Found) -> Response:
     """A response with a version and its schema."""
-    return answer(schema_answer(found.schema, found.version))
+    return answer(schema_answer(await formatted(request, found.schema), found.version))

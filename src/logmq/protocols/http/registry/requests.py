@@ -27,7 +27,7 @@ from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode, Metadata, Ne
 
 T = TypeVar("T")
 
-_NEW_SCHEMA = msgspec.json.Decoder(NewSchema)
+_NEW_SCHEMA = msgspec.json.Decoder(NewSchema, strict=False)  # some clients put numbers in quotes
 _OBJECT = msgspec.json.Decoder(dict[str, Any] | None)
 _NUMBER = re.compile(r"-?[0-9]{1,10}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.registry.lookups import Used, schema_not_found
 from logmq.broker.registry.table import Version
-from logmq.errors import SubjectNotAuthorized, shown
-from logmq.limits import REGISTRY_PAGE_COUNT_MAX
+from logmq.errors import RegistryError, SubjectNotAuthorized, shown
+from logmq.limits import REGISTRY_PAGE_COUNT_MAX, REGISTRY_PAGE_SIZE_MAX
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.registry.answers import answer, answer_text, schema_answer
+from logmq.protocols.http.registry.answers import answer, answer_text, formatted, schema_answer
 from logmq.protocols.http.registry.requests import (
     author_of,
     flag,
@@ -26,12 +27,12 @@ from logmq.protocols.http.registry.requests import (
     unqualified,
     writing,
 )
-from logmq.protocols.http.registry.subjects import subjects_for
+from logmq.protocols.http.registry.subjects import prefix_of, subjects_for
 from logmq.schemas import SCHEMA_TYPES
 from logmq.turns import in_turns
 from logmq.version import __version__
 from logmq.wire.acl import Operation
-from logmq.wire.http.registry import SkippedIds
+from logmq.wire.http.registry import ErrorCode, SkippedIds
 
 
 def _key_of(request: Request) -> int | str:
@@ -54,7 +55,21 @@ async def _used(request: Request, *, may_be_cached: bool = False) -> Used:
         return used
     if _is_readable(request, used := await registry.schema(key, serialized)):
         return used
-    raise SubjectNotAuthorized(str(session_of(request).principal), "read", f"subject:SUBJECT_OF_SCHEMA_{key}")
+    principal = str(session_of(request).principal)
+    for version in used.versions:
+        if may(request, Operation.DESCRIBE, version.subject):
+            raise SubjectNotAuthorized(principal, "read", f"subject:{version.subject}")
+    raise _hidden_schema(principal, used.schema.id)
+
+
+def _hidden_schema(principal: str, schema_id: int) -> SubjectNotAuthorized:
+    """The error for a client that may not even know the schema's subjects, so that no command can be suggested."""
+    error = SubjectNotAuthorized(principal, "read", f"schema {schema_id}")
+    error.args = (
+        f"{principal} may not read any subject that has schema {schema_id}; an administrator can list them with"
+        f" GET /schemas/ids/{schema_id}/subjects?deleted=true and grant read on one of them",
+    )
+    return error
 
 
 async def show_schema(request: Request) -> Response:
@@ -64,12 +79,12 @@ async def show_schema(request: Request) -> Response:
     if subject and may(request, Operation.DESCRIBE, subject):
         version = next((one for one in reversed(used.versions) if one.subject == subject), None)
     max_id = await (await reading(request)).max_id(0) if flag(request, "fetchMaxId") else None
-    return answer(schema_answer(used.schema, version, max_id))
+    return answer(schema_answer(await formatted(request, used.schema), version, max_id))
 
 
 async def show_schema_text(request: Request) -> Response:
     """Show only the text of a schema."""
-    return answer_text((await _used(request, may_be_cached=True)).schema)
+    return await answer_text(request, (await _used(request, may_be_cached=True)).schema)
 
 
 async def _versions(request: Request) -> list[Version]:
@@ -103,8 +118,30 @@ async def list_schemas(request: Request) -> Response:
     deleted, latest_only, (offset, limit) = flag(request, "deleted"), flag(request, "latestOnly"), range_of(request)
     subjects = await subjects_for(request, Operation.READ, live=True, deleted=deleted)
     registry = await reading(request)
-    page = await registry.page(subjects, offset, min(limit, REGISTRY_PAGE_COUNT_MAX), deleted, latest_only)
-    return answer([schema_answer(one.schema, one.version) for one in page])
+    aliases = await _aliases(request)
+    if aliases:
+        subjects = sorted({*subjects, *aliases})
+
+    limit = min(limit, REGISTRY_PAGE_COUNT_MAX)
+    page = await registry.page(subjects, offset, limit, deleted, latest_only, parameter(request, "ruleType"))
+    sizes = {subject: sum(map(len, names)) for subject, names in aliases.items()}  # each version repeats them
+    if sum(sizes.get(one.version.subject, 0) for one in page) > REGISTRY_PAGE_SIZE_MAX:
+        raise RegistryError(ErrorCode.SCHEMA_TOO_LARGE, "These schemas have too many aliases; use a smaller limit")
+    return answer(
+        [replace(schema_answer(one.schema, one.version), aliases=aliases.get(one.version.subject)) for one in page]
+    )
+
+
+async def _aliases(request: Request) -> dict[str, list[str]]:
+    """If the client asks for them, the aliases with the requested prefix, by the subjects that they stand for."""
+    found: dict[str, list[str]] = {}
+    if flag(request, "aliases"):
+        targets = await (await reading(request)).aliases(prefix_of(request))
+        async for alias in in_turns(sorted(targets)):
+            subject = unqualified(targets[alias])
+            if may(request, Operation.READ, alias) and may(request, Operation.READ, subject):
+                found.setdefault(subject, []).append(alias)
+    return found
 
 
 async def skip_ids(request: Request) -> Response:
@@ -117,9 +154,9 @@ async def list_types(_: Request) -> Response:
     return answer(SCHEMA_TYPES)
 
 
-async def list_contexts(_: Request) -> Response:
+async def list_contexts(request: Request) -> Response:
     """List the default context, which is the only one."""
-    return answer(["."])
+    return answer(paged(request, ["."]))
 
 
 async def list_associations(_: Request) -> Response:

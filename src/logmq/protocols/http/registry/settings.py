@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from msgspec import Raw
@@ -12,11 +13,14 @@ from logmq.broker.registry.contents import json_text
 from logmq.broker.registry.settings import LEVEL
 from logmq.broker.registry.table import GLOBAL, SettingKind
 from logmq.errors import RegistryError
+from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.registry.answers import answer
 from logmq.protocols.http.registry.requests import author_of, flag, new_subject, object_in, reading, subject_of, writing
 from logmq.protocols.http.requests.bodies import body_of, utf8_of
+from logmq.turns import in_turns
+from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import ErrorCode
 
 _LEVEL_IN_UPDATES = "compatibility"
@@ -69,12 +73,27 @@ async def show_mode(request: Request) -> Response:
 
 
 async def change_mode(request: Request) -> Response:
-    """Set a mode."""
-    mode = str((await _fields_of(request, "mode")).get("mode", ""))
-    await _change(request, "mode", mode)
+    """Set a mode, or remove it if it is null."""
+    mode = (await _fields_of(request, "mode")).get("mode", "")
+    if mode is None:
+        await _discard_mode(request, subject_of(request))
+        return answer({})
+    await _change(request, "mode", str(mode))
     return answer({"mode": mode.upper()})
 
 
 async def remove_mode(request: Request) -> Response:
-    """Remove a subject's mode, or reset the registry's. Returns what it was."""
-    return answer({"mode": await (await reading(request)).remove_setting(subject_of(request), "mode")})
+    """Remove a subject's mode, or reset the registry's, and with `recursive` all others. Returns what it was."""
+    registry = await reading(request)
+    if subject_of(request) == GLOBAL and flag(request, "recursive"):
+        subjects = await registry.subjects_with("mode")
+        async for subject in in_turns(subjects):
+            access_of(request).require(Operation.ALTER_CONFIGS, ResourceType.SUBJECT, subject)
+        for subject in subjects:
+            await _discard_mode(request, subject)
+    return answer({"mode": await registry.remove_setting(subject_of(request), "mode")})
+
+
+async def _discard_mode(request: Request, subject: str) -> None:
+    with suppress(RegistryError):  # it has none
+        await (await reading(request)).remove_setting(subject, "mode")

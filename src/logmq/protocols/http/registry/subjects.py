@@ -32,10 +32,14 @@ from logmq.wire.http.registry import ErrorCode
 _ALL_CONTEXTS = ":*:"
 
 
+def prefix_of(request: Request) -> str:
+    """The prefix of the subjects to list."""
+    return unqualified(parameter(request, "subjectPrefix").removeprefix(_ALL_CONTEXTS))
+
+
 async def subjects_for(request: Request, operation: Operation, *, live: bool, deleted: bool) -> list[str]:
     """The subjects with the requested prefix on which the client has a right."""
-    prefix = unqualified(parameter(request, "subjectPrefix").removeprefix(_ALL_CONTEXTS))
-    names = await (await reading(request)).subjects(prefix, live, deleted)
+    names = await (await reading(request)).subjects(prefix_of(request), live, deleted)
     if not access_of(request).limited:
         return names
     return [name async for name in in_turns(names) if may(request, operation, name)]
@@ -67,19 +71,21 @@ async def _version(request: Request) -> Found:
 
 async def show_version(request: Request) -> Response:
     """Show a version with its schema."""
-    return answer_version(await _version(request))
+    return await answer_version(request, await _version(request))
 
 
 async def show_version_text(request: Request) -> Response:
     """Show only the text of a version's schema."""
-    return answer_text((await _version(request)).schema)
+    return await answer_text(request, (await _version(request)).schema)
 
 
 async def show_latest_with_metadata(request: Request) -> Response:
     """Show the newest version whose metadata has the properties in the parameters `key` and `value`."""
     wanted = dict(zip(request.query_params.getlist("key"), request.query_params.getlist("value"), strict=False))
     registry, deleted = await reading(request), flag(request, "deleted")
-    return answer_version(await registry.with_properties(subject_of(request), wanted, deleted, is_serialized(request)))
+    return await answer_version(
+        request, await registry.with_properties(subject_of(request), wanted, deleted, is_serialized(request))
+    )
 
 
 async def list_referrers(request: Request) -> Response:
@@ -93,7 +99,9 @@ async def list_referrers(request: Request) -> Response:
 async def look_up(request: Request) -> Response:
     """Find the version of a subject that has a schema."""
     submission, deleted = await submission_of(request), flag(request, "deleted")
-    return answer_version(await (await reading(request)).look_up(submission, deleted, is_serialized(request)))
+    return await answer_version(
+        request, await (await reading(request)).look_up(submission, deleted, is_serialized(request))
+    )
 
 
 async def register(request: Request) -> Response:
@@ -108,7 +116,7 @@ async def register(request: Request) -> Response:
     if outcome.is_new:
         about(request, f"{subject}/{outcome.found.version.number}")
         audit_change(request, "schema.register")
-    return answer_version(outcome.found)
+    return await answer_version(request, outcome.found)
 
 
 async def delete(request: Request) -> Response:

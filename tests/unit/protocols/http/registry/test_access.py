@@ -61,6 +61,25 @@ async def test_a_user_sees_only_its_subjects(site: Site) -> None:
         assert refusal.status_code == 403 and "secret" not in refusal.text
 
 
+async def test_the_refusal_of_an_id_says_how_to_allow_it(site: Site) -> None:
+    alice = Api(site.client("alice"))
+    await site.allow("allow User:alice describe subject:A")
+    assert "logmq acl add User:alice read subject:A" in (await alice.send("GET /schemas/ids/1")).text
+    hidden = await alice.send("GET /schemas/ids/2")
+    assert "GET /schemas/ids/2/subjects" in hidden.text and "acl add" not in hidden.text
+
+
+async def test_aliases_and_resolved_schemas_reveal_no_other_subject(site: Site) -> None:
+    alice = Api(site.client("alice"))
+    await Api(site.client("root")).register("B", **holding("B", "A"))
+    await site.allow("allow User:alice all subject:own", "allow User:alice read subject:B")
+    await alice("PUT /config/own", {"alias": "secret"})
+
+    for call in ("GET /subjects/own/versions/1", "DELETE /subjects/own", "GET /subjects/B/versions/1?format=resolved"):
+        assert await alice.error(call) == 40301
+    assert await alice("GET /schemas?subjectPrefix=own&aliases=true") == []
+
+
 async def test_a_writer_cannot_reach_beyond_its_subjects(site: Site) -> None:
     alice = Api(site.client("alice"))
     await site.allow(

@@ -17,9 +17,9 @@ async def test_subjects_inherit_the_config_field_by_field(api: Api) -> None:
     assert await api("PUT /config", {"compatibility": "FULL"}) == {"compatibility": "FULL"}
     await api("PUT /config/s", {"normalize": True, "validateFields": False})
     await api("PUT /config/s", {"validateFields": None})
-    assert await api("GET /config/s") == {"normalize": True}
+    assert await api("GET /config/s") == {"compatibilityLevel": "FULL", "normalize": True}
     assert await api("GET /config/s?defaultToGlobal=true") == {"compatibilityLevel": "FULL", "normalize": True}
-    assert await api("DELETE /config/s") == {"normalize": True}
+    assert await api("DELETE /config/s") == {"compatibilityLevel": "FULL", "normalize": True}
     assert await api("DELETE /config") == {"compatibilityLevel": "FULL"}
     assert await api("GET /config/s?defaultToGlobal=true") == {"compatibilityLevel": "BACKWARD"}
     for body in ({"compatibility": "SOME"}, {"compatibility": 1}, {"normalize": "yes"}):
@@ -118,3 +118,49 @@ async def test_deleting_one_version_keeps_the_settings_of_its_subject(api: Api) 
         await api(call)
         assert (await api("GET /config/s"))["compatibilityLevel"] == "FULL"
         assert await api("GET /mode/s") == {"mode": "READWRITE"}
+
+
+async def test_modes_are_removed_by_null_or_recursively(api: Api) -> None:
+    for subject in "st":
+        await api(f"PUT /mode/{subject}", {"mode": "READONLY"})
+    for _ in range(2):
+        await api("PUT /mode/s", {"mode": None})
+        assert await api.error("GET /mode/s") == 40409
+
+    await api("DELETE /mode")
+    assert await api("GET /mode/t") == {"mode": "READONLY"}
+    await api("DELETE /mode?recursive=true")
+    assert await api.error("GET /mode/t") == 40409
+
+
+async def test_an_alias_stands_for_a_subject_but_hides_no_versions(api: Api) -> None:
+    await api.register("used", record("U"))
+    for name in ("short", "used"):
+        await api(f"PUT /config/{name}", {"alias": "target"})
+    await api.register("short", record("T"))
+
+    assert await api("GET /subjects") == ["target", "used"]
+    assert (await api("GET /subjects/short/versions/1"))["subject"] == "target"
+    assert (await api("GET /subjects/used/versions/1"))["subject"] == "used"
+    listed = await api("GET /schemas?subjectPrefix=sh&aliases=true")
+    assert [(one["subject"], one["aliases"]) for one in listed] == [("target", ["short"])]
+
+
+@pytest.mark.parametrize(
+    ("kind", "template"),
+    [
+        ("AVRO", record("R", "NAME")),
+        ("JSON", '{"properties": {"NAME": {}}}'),
+        ("PROTOBUF", "message M { optional int32 NAME = 1; }"),
+    ],
+)
+async def test_validate_fields_protects_reserved_names(api: Api, kind: str, template: str) -> None:
+    def body(field: str, reserved: str) -> dict[str, object]:
+        metadata = {"properties": {"confluent:reserved": reserved}}
+        return {"schema": template.replace("NAME", field), "schemaType": kind, "metadata": metadata}
+
+    await api("PUT /config/s", {"validateFields": True, "compatibility": "NONE"})
+    await api.register("s", **body("a", "x, y"))
+    for refused in (body("y", "x, y"), body("a", "x")):
+        assert await api.error("POST /subjects/s/versions", refused) == 409
+    await api.register("other", **body("y", "x, y"))

@@ -15,11 +15,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from types import CoroutineType
 from typing import Any, TypeVar, cast
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.clock import Clock
 from logmq.config import Config
@@ -89,6 +90,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         "_closing",
         "_context",
         "_frames",
+        "_handler",
         "_in_flight",
         "_in_flight_size",
         "_is_shut_down",
@@ -127,6 +129,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._in_flight_size = 0
         self._task: asyncio.Future[Any] | None = None
         """Blocks the requests: one that takes longer, or a pause for other clients."""
+        self._handler: Coroutine[Any, Any, Response | None] | None = None
+        """What that task runs, if it answers a request."""
         self._backpressure: asyncio.Future[None] | None = None
         """Blocks the requests: the broker's append queue is full."""
         self._quota_timer: asyncio.TimerHandle | None = None
@@ -237,13 +241,17 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         else:
             self._block_on(asyncio.ensure_future(asyncio.sleep(0)))
         if self._requests and self._task is not None:  # in the next turn, when the handler has started and can answer
-            self._loop.call_soon(self._cancel_blocking, _ENDED_BY_NEXT_REQUEST)
+            self._loop.call_soon(self._end_long_poll, self._task)
         if self._closing:
             self._close_if_done()
         elif self._requests or self._is_stuck or not self._may_receive():  # read only while no request is waiting
             self.pause_reading()
         elif self._is_paused:
             self.resume_reading()
+
+    def _end_long_poll(self, task: asyncio.Future[Any]) -> None:
+        if task is self._task:  # otherwise it has ended by itself, and the next request must not be cancelled
+            self._cancel_blocking(_ENDED_BY_NEXT_REQUEST)
 
     def _is_blocked(self, key: int) -> bool:
         """Whether a request for this API has to wait."""
@@ -292,16 +300,32 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         task.add_done_callback(self._unblock)
 
     def _unblock(self, task: asyncio.Future[Any]) -> None:
-        self._task = None
-        self._write_answers()
         if not task.cancelled():
             task.exception()  # mark it as retrieved: nobody else does once the connection is gone
+        if self._handler is not None:
+            self._handler.close()  # its task may have been cancelled before it began
+        self._continue()
+
+    async def _run_handler(self) -> None:
+        """Answer in the handler's last step. If one message wakes a hundred polls, the first need not wait for all."""
+        assert self._handler is not None and self._task is not None
+        response = await self._handler
+        self._task.remove_done_callback(self._unblock)
+        if self._in_flight:  # a failure drops them all
+            self._in_flight[-1] = replace(self._in_flight[-1], response=response)
+        self._continue()
+
+    def _continue(self) -> None:
+        self._task = None
+        self._handler = None
+        self._write_answers()
         if self._requests or self._is_paused or self._closing or self._frames.pending_size or self._reservation.size:
             self._process_requests()
 
     def _begin(self, frame: Frame, response: Answer) -> None:
         if isinstance(response, CoroutineType):
-            task = self._loop.create_task(response)
+            self._handler = response
+            task = self._loop.create_task(self._run_handler())
             self._enqueue(frame, task)
             self._block_on(task)
         elif response is None or isinstance(response, _READY):

@@ -14,7 +14,7 @@ from logmq.protocols.kafka import requests
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.schemas import fields_of, request_schema
 
-DECODED = [api for api in APIS.values() if api.name not in {"produce", "share_fetch", "share_acknowledge"}]
+DECODED = [api for api in APIS.values() if api.name not in {"produce", "fetch", "share_fetch", "share_acknowledge"}]
 
 
 def field_names(schema: Any) -> Iterator[str]:

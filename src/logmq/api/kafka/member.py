@@ -15,6 +15,7 @@ from uuid import uuid4
 from logmq.api.kafka.cluster import GROUP, ClusterClient, CoordinatorClient
 from logmq.api.kafka.link import Links, process_name
 from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Code, RequestType
+from logmq.api.kafka.retry import jittered
 from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
 
@@ -91,7 +92,7 @@ class GroupMemberClient:
             self.retry.restart()
             self._on_change()
             with suppress(TimeoutError):
-                async with asyncio.timeout(interval_s):
+                async with asyncio.timeout(jittered(interval_s)):
                     await self._has_news.wait()
 
     async def _heartbeat(self) -> float:

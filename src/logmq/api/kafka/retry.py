@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from math import inf
-from random import Random
+from random import SystemRandom
 from typing import TypeVar
 
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable
@@ -27,6 +27,13 @@ ATTEMPT_MIN_S = 0.5
 """How long a request may wait for its answer even if the deadline passes meanwhile."""
 _QUIET_S = 2.0
 """Failures that end sooner, as with most restarts and leader changes, are not logged."""
+_RANDOM = SystemRandom()
+"""Not the module's generator, which the program may have seeded."""
+
+
+def jittered(seconds: float, spread: float = 0.25) -> float:
+    """An interval that is shorter by up to this fraction, so that clients that started together do not stay in step."""
+    return seconds * (1 - spread * _RANDOM.random())
 
 
 def is_transient(error: BaseException) -> bool:
@@ -103,8 +110,7 @@ class Retry:
         if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True
             _log.warning("cannot %s yet, retrying: %s", self._action, _with_hint(error))
-        pause_s = self._backoff.next_pause_s()
-        return pause_s * Random().uniform(0.5, 1.0)  # not the module's generator, which the program may have seeded
+        return jittered(self._backoff.next_pause_s(), 0.5)
 
     async def pause(self, error: LogMQError) -> None:
         """Wait before the next attempt of background work, which has no deadline. Raises: `error`, if it is final."""

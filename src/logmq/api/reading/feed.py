@@ -23,7 +23,7 @@ from logmq.api.kafka.batches import RecordOrigin, decode_batches, end_of
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import FETCH, Code, check
-from logmq.api.kafka.retry import Retry
+from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.record import Record
 from logmq.api.tasks import Changes
 from logmq.background import Tasks
@@ -295,7 +295,7 @@ class RecordFeed:
                 await retry.pause(error)
             else:
                 retry.restart()
-                await asyncio.sleep(_MISSING_INTERVAL_S if self._layout is None else _WATCH_INTERVAL_S)
+                await asyncio.sleep(_MISSING_INTERVAL_S if self._layout is None else jittered(_WATCH_INTERVAL_S))
 
     async def _look_up(self, timeout_s: float) -> None:
         """Follow the topic's partitions to their leaders. One attempt. Raises: UnknownTopic, if it was deleted."""

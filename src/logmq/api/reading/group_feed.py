@@ -14,7 +14,7 @@ from typing import Any
 
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.member import GroupMemberClient
-from logmq.api.kafka.retry import Retry
+from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.tasks import Changes
 from logmq.background import Tasks
@@ -154,7 +154,7 @@ class GroupFeed(RecordFeed):
         while True:
             try:
                 if (done := self._releasable()) or loop.time() >= due_s:
-                    due_s = loop.time() + _COMMIT_INTERVAL_S
+                    due_s = loop.time() + jittered(_COMMIT_INTERVAL_S)
                     await self._commit_once(self._finished, retry.attempt_s)
                     self._release(done)
                 await self._adopt(retry.attempt_s)

@@ -62,7 +62,8 @@ def id_of(table: RegistryTable, subject: str, number: int) -> int | None:
         return version.schema_id
     for referrer in table.referrers.get((subject, number), ()):
         content = table.schemas[referrer].content
-        return dict(zip(content.referenced, content.referenced_ids, strict=False)).get((subject, number))
+        if content.referenced_ids:
+            return dict(zip(content.referenced, content.referenced_ids, strict=True))[subject, number]
     return None
 
 

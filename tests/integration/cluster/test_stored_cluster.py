@@ -1,4 +1,4 @@
-"""A cluster of a832b4db, whose checkpoints hold the whole index: it opens whole, and migrates while it runs."""
+"""Stored clusters open whole. One of a832b4db, whose checkpoints hold the whole index, migrates while it runs."""
 
 from __future__ import annotations
 
@@ -12,6 +12,13 @@ from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.processes import Etcd
 from tests.support.ports import free_ports
 from tests.support.waiting import until
+
+
+def load_keys(etcd: Etcd, directory: Path) -> list[str]:
+    """Fill etcd from an unpacked archive. Returns the flags that name the cluster."""
+    for key, value in json.loads((directory / "etcd.json").read_text()).items():
+        etcd.call("kv/put", key=base64.b64encode(key.encode()).decode(), value=value)
+    return [f"--cluster=etcd://{etcd.address}/first", f"--objects=file://{directory / 'objects'}"]
 
 
 def check(broker: BrokerProcess) -> None:
@@ -34,9 +41,7 @@ def test_it_opens_whole_and_moves_its_index_into_pages(tmp_path: Path) -> None:
     segments = list(objects.glob("segments/*/*"))
     assert json.loads((objects / "cluster").read_text())["format"] == 2
     with Etcd(tmp_path / "etcd") as etcd:
-        for key, value in json.loads((tmp_path / "etcd.json").read_text()).items():
-            etcd.call("kv/put", key=base64.b64encode(key.encode()).decode(), value=value)
-        addresses = [f"--cluster=etcd://{etcd.address}/first", f"--objects=file://{objects}"]
+        addresses = load_keys(etcd, tmp_path)
         flags = [*addresses, "--checkpoint-interval-ms=1s", f"--port={free_ports(1)[0]}"]
         with BrokerProcess(tmp_path / "unused", *flags) as broker:
             check(broker)
@@ -49,3 +54,15 @@ def test_it_opens_whole_and_moves_its_index_into_pages(tmp_path: Path) -> None:
             check(broker)
             assert broker.ask(b"DROP long") == [b"OK"]
             until(lambda: not any(path.exists() for path in [page, *segments]))
+
+
+@pytest.mark.slow
+@pytest.mark.needs("etcd")
+def test_a_cluster_with_index_pages_opens_whole(tmp_path: Path) -> None:
+    unpack("pages-cluster-killed.tar.xz", tmp_path)
+    with Etcd(tmp_path / "etcd") as etcd:
+        addresses = load_keys(etcd, tmp_path)
+        with BrokerProcess(tmp_path / "unused", *addresses, f"--port={free_ports(1)[0]}") as broker:
+            check(broker)
+            assert broker.ask(b"CONSUME short 14") == [b"MESSAGE 14 5 three"]
+        assert logmq("cluster", "verify", *addresses)[0] == 0

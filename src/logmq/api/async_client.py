@@ -412,6 +412,9 @@ class AsyncTopic(TopicHandle[T]):
         lock_time: Duration | None = None,
         name: str | None = None,
         raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
     ) -> None:
         """Run `handler` in a task for each job that `group` takes from this topic, until the worker is stopped.
 
@@ -421,7 +424,9 @@ class AsyncTopic(TopicHandle[T]):
         job is retried and the traceback is logged.
 
         - `concurrency` is the number of jobs that run at once. The worker holds no more than that.
-        - `time_limit` cancels and retries a job that has run for this many seconds.
+        - `processes` runs them in so many child processes instead, one job at a time in each. A child is replaced if it
+          crashes, after `max_jobs_per_process` jobs, or if it uses over `max_memory_per_process` bytes after a job.
+        - `time_limit` cancels and retries a job that has run for this many seconds, or kills its process.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.
         - `stop` is an event of `threading` or `asyncio` that stops the worker.
@@ -434,9 +439,9 @@ class AsyncTopic(TopicHandle[T]):
         second signal ends the grace period. The call then returns normally. Cancelling the call cancels and releases
         the running jobs at once.
 
-        Raises `TypeError` if `handler` is not a coroutine function that takes a job, and the errors of `jobs` once the
-        running jobs have finished. If `handler` raises `SystemExit`, its job is retried, the worker stops, and that is
-        raised too.
+        Raises `TypeError` if `handler` is not a coroutine function that takes a job, or cannot be passed to a child.
+        Once the running jobs have finished, it raises the errors of `jobs`, and `RuntimeError` if too many tasks are
+        stuck or children cannot start. Without `processes`, a handler's `SystemExit` retries its job and is raised too.
         """
         from logmq.api.work.options import work_options  # noqa: PLC0415 - most programs only send and read
         from logmq.api.work.tasks import TaskExecutor  # noqa: PLC0415
@@ -452,8 +457,16 @@ class AsyncTopic(TopicHandle[T]):
             lock_time=lock_time,
             name=name,
             raise_errors=raise_errors,
+            processes=processes,
+            max_jobs_per_process=max_jobs_per_process,
+            max_memory_per_process=max_memory_per_process,
         )
-        await TaskExecutor(handler, options, self).run()
+        if processes is None:
+            await TaskExecutor(handler, options, self).run()
+        else:
+            from logmq.api.work.processes import work_in_processes  # noqa: PLC0415
+
+            await work_in_processes(handler, options, self)
 
     def jobs(
         self,

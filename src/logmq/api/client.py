@@ -254,17 +254,22 @@ class Topic(TopicHandle[T]):
         lock_time: Duration | None = None,
         name: str | None = None,
         raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
     ) -> None:
-        """Call `handler` on threads for each job that `group` takes from this topic, until the worker is stopped.
+        """Call `handler` for each job that `group` takes from this topic, until the worker is stopped.
 
             emails.work(deliver, group="mailers", concurrency=50, time_limit=60)
 
         A job is done when `handler` returns, unless it has acknowledged the job itself. If it raises an exception, the
         job is retried and the traceback is logged.
 
-        - `concurrency` is the number of jobs that run at once. The worker holds no more than that.
-        - `time_limit` retries a job that has run for this many seconds. Python cannot stop its thread, which runs on
-          beside a new one; its outcome is ignored.
+        - `concurrency` is the number of jobs that run at once, on threads. The worker holds no more than that.
+        - `processes` runs them in so many child processes instead, one job at a time in each. A child is replaced if it
+          crashes, after `max_jobs_per_process` jobs, or if it uses over `max_memory_per_process` bytes after a job.
+        - `time_limit` retries a job that has run for this many seconds. Its process is killed. A thread cannot be
+          stopped: it runs on beside a new one, and its outcome is ignored.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.
         - `stop` is an event of `threading` or `asyncio` that stops the worker.
@@ -276,9 +281,9 @@ class Topic(TopicHandle[T]):
         On the main thread, SIGTERM and Ctrl-C stop the worker too, unless the program has its own handlers for them. A
         second signal ends the grace period. The call then returns normally.
 
-        Raises `TypeError` if `handler` is a coroutine function or takes no job, and the errors of `jobs` once the
-        running jobs have finished. If `handler` raises `SystemExit`, its job is retried, the worker stops, and that is
-        raised too.
+        Raises `TypeError` if `handler` is a coroutine function, takes no job, or cannot be passed to a child. Once the
+        running jobs have finished, it raises the errors of `jobs`, and `RuntimeError` if too many threads are stuck or
+        children cannot start. `SystemExit` from a handler on a thread retries its job, and is raised too.
         """
         from logmq.api.work.options import work_options  # noqa: PLC0415 - most programs only send and read
         from logmq.api.work.threads import ThreadExecutor  # noqa: PLC0415
@@ -294,8 +299,16 @@ class Topic(TopicHandle[T]):
             lock_time=lock_time,
             name=name,
             raise_errors=raise_errors,
+            processes=processes,
+            max_jobs_per_process=max_jobs_per_process,
+            max_memory_per_process=max_memory_per_process,
         )
-        ThreadExecutor(handler, options, self).run()
+        if processes is None:
+            ThreadExecutor(handler, options, self).run()
+        else:
+            from logmq.api.work.processes import ProcessExecutor  # noqa: PLC0415
+
+            ProcessExecutor(handler, options, self).run()
 
     def jobs(
         self,

@@ -8,6 +8,7 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, Self
@@ -27,6 +28,7 @@ from logmq.model import TopicPartition
 if TYPE_CHECKING:
     from logmq.api.async_client import AsyncLog
     from logmq.api.session.runner import SessionThread
+    from logmq.client.address import Address
     from logmq.embedded.direct import Message
     from logmq.embedded.handles import OwnClients
 
@@ -36,6 +38,9 @@ Payload = bytes | str
 
 _FOLLOW_S = 0.5
 """How long a follower waits at a time, so that Ctrl-C and `close` end it."""
+
+_PARENT_CLIENTS: dict[Path | None, OwnClients] = {}
+"""In a process of `work`, the clients of the parent's broker, by its path."""
 
 
 class Broker(Log):
@@ -208,6 +213,9 @@ class Broker(Log):
 
         Raises `TopicExists` unless `exist_ok` is true, and `InvalidSetting` for an unknown setting or a wrong value.
         """
+        if self._parent_clients() is not None:
+            super().create_topic(name, partitions, settings, exist_ok=exist_ok)
+            return
         running = self._thread()  # directly, since programs that only append need no connection
         running.call(running.direct.create(name, partitions, settings, exist_ok=exist_ok))
 
@@ -219,13 +227,24 @@ class Broker(Log):
 
     def _own_clients(self) -> OwnClients:
         if self._clients is None or self._closed or os.getpid() != self._process:
+            if (clients := self._parent_clients()) is not None:
+                return clients
             running = self._thread()
-            from logmq.embedded.handles import OwnClients  # noqa: PLC0415 - a start does not load the API
+            from logmq.embedded.handles import OwnClients, own_address  # noqa: PLC0415 - a start does not need it
 
-            clients = OwnClients(running.started, self._time_source())
+            address = own_address(running.started)
+            clients = OwnClients(address, self._time_source(), partial(_connect_to_parent, self._path, address))
             with self._starting:
                 self._clients = self._clients or clients
         return self._clients
+
+    def _parent_clients(self) -> OwnClients | None:
+        """In a process of `work`, the clients to use if this object stands for a broker that runs in the parent."""
+        if not _PARENT_CLIENTS or self._process == os.getpid():
+            return None
+        if self._process is not None:  # it was inherited through a fork
+            return self._clients
+        return _PARENT_CLIENTS.get(self._path)
 
     # -- the low-level calls, without a connection -------------------------------------------------------------------
 
@@ -331,6 +350,12 @@ class Broker(Log):
         """Return the offset that a group has committed in a partition, or `None` if it has not committed one."""
         running = self._thread()
         return running.call(running.direct.committed(group, TopicPartition(topic, partition)))
+
+
+def _connect_to_parent(path: Path | None, address: Address) -> None:
+    from logmq.embedded.handles import OwnClients  # noqa: PLC0415
+
+    _PARENT_CLIENTS[path] = OwnClients(address, ProgramHost().clock.now_ms, partial(_connect_to_parent, path, address))
 
 
 def _check_partition(partition: int) -> None:

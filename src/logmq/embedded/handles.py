@@ -26,23 +26,27 @@ class _Closed(ClientClosed, BrokerClosed):
         super().__init__(str(BrokerClosed("it was closed")))
 
 
+def own_address(started: Started) -> Address:
+    """Where the program reaches its broker. Raises: InvalidConfig, if that requires a login."""
+    if started.config.authentication == "required":
+        raise InvalidConfig(
+            "this broker requires a login, which its own topic handles do not have:"
+            " use logmq.Client(broker.address, user=..., password=...)"
+        )
+    import_kafka()  # here, or the first call would spend its timeout on waiting for the broker to do it
+    host, port = started.addresses[0]
+    tls = ClientTls(verify=False) if started.config.tls == "require" else None  # the peer is this program
+    return Address(_LOOPBACK.get(host, host), port, tls)
+
+
 class OwnClients:
     """The clients of the program that a broker is part of. They connect when they are first used."""
 
-    def __init__(self, started: Started, now_ms: Callable[[], int]) -> None:
-        """Raises: InvalidConfig, if the broker requires a login."""
-        if started.config.authentication == "required":
-            raise InvalidConfig(
-                "this broker requires a login, which its own topic handles do not have:"
-                " use logmq.Client(broker.address, user=..., password=...)"
-            )
-        import_kafka()  # here, or the first call would spend its timeout on waiting for the broker to do it
-        host, port = started.addresses[0]
-        tls = ClientTls(verify=False) if started.config.tls == "require" else None  # the peer is this process
-        seeds = [Address(_LOOPBACK.get(host, host), port, tls)]
-
+    def __init__(self, address: Address, now_ms: Callable[[], int], connect_child: Callable[[], None]) -> None:
         def new_session() -> ClientSession:
-            return ClientSession(seeds, TIMEOUT_S, now_ms)
+            session = ClientSession([address], TIMEOUT_S, now_ms)
+            session.connect_child = connect_child
+            return session
 
         self.runners = Runners(new_session, _Closed)
         self._sessions = ClientSessions(new_session, _Closed)

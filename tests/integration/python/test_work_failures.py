@@ -96,6 +96,7 @@ SENTRY_PROGRAM = """
 """
 SENTRY_CALLS = {
     "threads": "logmq.Client().topic(name).work(handle, name, **options)",
+    "processes": "logmq.Client().topic(name).work(handle, name, processes=1, **options)",
     "tasks": "asyncio.run(logmq.AsyncClient().topic(name).work(handle_async, name, **options))",
 }
 
@@ -110,3 +111,11 @@ def test_sentry_gets_each_failure_once_with_only_its_own_user(broker: Broker, na
         ["KeyError", None, {"app": "shop"}],
         ["TimeoutError", None, {"app": "shop"}],
     ]
+
+
+@pytest.mark.slow
+def test_the_parent_reports_to_sentry_for_a_child_that_has_not_set_it_up(broker: Broker, name: str) -> None:
+    filled(broker, name, b"a", max_attempts=1)
+    call = 'multiprocessing.set_start_method("spawn", True); ' + SENTRY_CALLS["processes"].replace("handle", "len")
+    output = output_of(SENTRY_PROGRAM.format(name=name, call=call), broker)
+    assert output.count('["TypeError", null, {"app": "shop"}]') == 1

@@ -39,6 +39,7 @@ class ValueCodec:
 
     def __init__(self, topic: str, kind: Any, now_ms: Callable[[], int]) -> None:
         self.topic = topic_name(topic)
+        self.kind = kind
         self.type_name: str = kind.__name__ if isinstance(kind, type) else str(kind)
         self.now_ms = now_ms
         self._encode, self._decode = _conversions(kind, self.type_name)

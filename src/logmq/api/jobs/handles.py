@@ -72,20 +72,10 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
     return {codec.topic: codec for codec in map(codec_of, topics)}
 
 
-class WorkerHandle(ABC):
-    """The program's side of a worker. Its jobs refer to it, and so keep the client open."""
+class JobHandle(ABC):
+    """Makes the jobs that the program sees, and passes their outcomes on."""
 
-    def __init__(
-        self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object], *, raise_errors: bool
-    ) -> None:
-        """`call_soon` reaches the worker's loop from any thread, and raises ClientClosed if it cannot."""
-        self.worker = worker
-        self.call_soon = call_soon
-        self.raise_errors = checked(raise_errors, bool, "raise_errors")
-
-    def __del__(self) -> None:
-        with suppress(ClientClosed, AttributeError):  # the constructor may have failed
-            self.call_soon(self.worker.close_soon)
+    raise_errors: bool
 
     @abstractmethod
     def submit(self, hold: Hold) -> None:
@@ -109,6 +99,30 @@ class WorkerHandle(ABC):
             return None
         fields: tuple[Any, ...] = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
         return kind(*fields)
+
+    def is_ctrl_c(self) -> bool:
+        """Whether Ctrl-C is the reason why tasks are cancelled."""
+        return False
+
+
+class WorkerHandle(JobHandle):
+    """The program's side of a worker. Its jobs refer to it, and so keep the client open."""
+
+    def __init__(
+        self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object], *, raise_errors: bool
+    ) -> None:
+        """`call_soon` reaches the worker's loop from any thread, and raises ClientClosed if it cannot."""
+        self.worker = worker
+        self.call_soon = call_soon
+        self.raise_errors = checked(raise_errors, bool, "raise_errors")
+
+    def __del__(self) -> None:
+        with suppress(ClientClosed, AttributeError):  # the constructor may have failed
+            self.call_soon(self.worker.close_soon)
+
+    def is_ctrl_c(self) -> bool:
+        """Whether Ctrl-C has interrupted the worker's event loop."""
+        return self.worker.is_ctrl_c()
 
     def next_in_stock(self, kind: type[J], codec: ValueCodec) -> J | None:
         """The next job that the worker has already taken, if there is one."""
@@ -188,7 +202,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         with suppress(ClientClosed):
             if isinstance(error, Exception):
                 return self._decide(Outcome.RETRY, wait=True, reason=error)
-            is_ctrl_c = isinstance(error, KeyboardInterrupt) or self._handle.worker.is_ctrl_c()
+            is_ctrl_c = isinstance(error, KeyboardInterrupt) or self._handle.is_ctrl_c()
             outcome = Outcome.RETURN if is_ctrl_c else Outcome.RETRY
             self._decide(outcome, wait=False, delay=0, reason=error)
         return False

@@ -25,6 +25,11 @@ def _sdk() -> Any:
     return None
 
 
+def is_active() -> bool:
+    """Whether this process reports to Sentry."""
+    return _sdk() is not None
+
+
 def job_scope(hold: Hold) -> AbstractContextManager[None]:
     """A block whose events name the job, and whose user, tags and breadcrumbs end with it."""
     if sdk := _sdk():
@@ -48,8 +53,7 @@ def capture(error: BaseException) -> None:
         sdk.capture_exception(error)
 
 
-def flush() -> bool:
-    """Wait briefly until the events have been sent. False if this process does not use Sentry."""
+def flush() -> None:
+    """Wait briefly until the events have been sent."""
     if sdk := _sdk():
         sdk.flush()
-    return sdk is not None

@@ -56,6 +56,8 @@ class ClientSession:
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
         self.transactions = TransactionRunner(self._cluster, self._new_sender)
+        self.connect_child: Callable[[], None] | None = None
+        """What a worker process has to call before it can use this session's broker, if that is embedded."""
         self.is_ctrl_c = watch_for_ctrl_c()
 
     @cached_property

@@ -25,6 +25,7 @@ from logmq.api.work.calls import drop_worker_frames
 from logmq.api.work.options import WorkOptions, WrongHandler
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.clock import monotonic
+from logmq.limits import JOBS_TAKEN_MAX
 from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
 
@@ -51,6 +52,10 @@ class Executor(ABC):
     @abstractmethod
     def start(self, hold: Hold) -> None:
         """Start a job and its time limit. When it has ended and has an outcome, call the dispatcher's `finish`."""
+
+    def capacity(self) -> int:
+        """How many more jobs it could start now. When that grows, call the dispatcher's `advance`."""
+        return JOBS_TAKEN_MAX
 
     def time_out(self, hold: Hold) -> float:
         """A job has reached the time limit. Returns the seconds that it has left to finish before it is abandoned."""
@@ -114,7 +119,7 @@ class Dispatcher:
     async def run(self) -> None:
         """Work until there is a reason to stop, and let the running jobs finish. Cancelling releases them at once."""
         self._worker.capacity = self._free_count
-        self._worker.on_change = self._advance
+        self._worker.on_change = self.advance
         polling = asyncio.create_task(self._poll())
         try:
             while not (polling.done() or self.is_stopping()):
@@ -154,7 +159,7 @@ class Dispatcher:
         if self.is_stopping() or self._suspect is not None:
             return 0
         options = self._options
-        count = options.concurrency - len(self._running)
+        count = min(options.concurrency - len(self._running), self._executor.capacity())
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         return count - self._polled_count
@@ -179,7 +184,7 @@ class Dispatcher:
                 if is_timed and not holds:
                     return
                 worker.state.add_to_stock(holds)
-                self._advance()
+                self.advance()
         except Exception as error:
             self._is_poll_untimed = False
             self.fail(error)
@@ -202,7 +207,7 @@ class Dispatcher:
             if not (self._executor.handles_outages and self._running):
                 await self._worker.flush()
 
-    def _advance(self) -> None:
+    def advance(self) -> None:
         """Start the jobs that have arrived, and wake the task that can go on."""
         if self.is_stopping():  # `stop_soon` gives the stock back
             self._end_isolation()
@@ -248,7 +253,7 @@ class Dispatcher:
         if suspect not in self._running:
             self._start_suspect(suspect)
         self._end_isolation()
-        self._advance()
+        self.advance()
 
     def _end_isolation(self) -> None:
         """Take jobs again. A suspect that has not started is given back."""
@@ -306,7 +311,7 @@ class Dispatcher:
             self._free_slot(hold)
             self._worker.submit(hold)
         self._abandoned.discard(hold)
-        self._advance()
+        self.advance()
 
     def fail(self, error: BaseException) -> bool:
         """Stop gracefully, and then raise `error`. False if there is an earlier one."""
@@ -338,7 +343,7 @@ class Dispatcher:
         if len(self._abandoned) >= max(_STUCK_MAX, 2 * self._options.concurrency):
             problem = f"{len(self._abandoned)} jobs are stuck past their time limit, so the worker has stopped"
             self.fail(RuntimeError(f"{problem}; restart it, and use worker processes for jobs that have to be killed"))
-        self._advance()
+        self.advance()
 
     def _abandon(self, hold: Hold, outcome: Outcome, reason: str, why: str) -> None:
         """Give a job its outcome without waiting for its handler."""

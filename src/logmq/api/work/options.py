@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Iterable
 from functools import partial
 from math import inf
@@ -12,7 +13,14 @@ from logmq.api.arguments.values import Duration, ValueCodec, wait_seconds
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
 from logmq.api.jobs.state import WorkPlan
 from logmq.api.session.handles import StopEvent, TopicHandle
-from logmq.arguments import check_seconds, checked
+from logmq.arguments import check_count, check_seconds, checked
+
+
+class ProcessLimits(NamedTuple):
+    """When a worker process is replaced."""
+
+    job_count_max: int | None
+    memory_size_max: int | None
 
 
 class WorkOptions(NamedTuple):
@@ -28,6 +36,8 @@ class WorkOptions(NamedTuple):
     raise_errors: bool
     count_max: int | None = None
     """The worker ends after this many jobs."""
+    processes: ProcessLimits | None = None
+    """Set if jobs run in child processes, of which there are `concurrency`."""
 
 
 def work_options(
@@ -42,6 +52,9 @@ def work_options(
     lock_time: Duration | None = None,
     name: str | None = None,
     raise_errors: bool = False,
+    processes: int | None = None,
+    max_jobs_per_process: int | None = None,
+    max_memory_per_process: int | None = None,
 ) -> WorkOptions:
     """Check the arguments. Raises: TypeError, ValueError, RequestError."""
     if stop is not None and not callable(getattr(stop, "is_set", None)):
@@ -53,13 +66,37 @@ def work_options(
     return WorkOptions(
         work_plan(group, name, lock_time)._replace(topics=list(codecs), time_limit_s=time_limit_s),
         codecs,
-        job_count(concurrency, "concurrency", 1),
+        _slot_count(concurrency, processes),
         time_limit_s,
         inf if grace_period is None else check_seconds(grace_period, "grace_period"),
         stop,
         wait_seconds(timeout),
         checked(raise_errors, bool, "raise_errors"),
+        processes=_process_limits(processes, max_jobs_per_process, max_memory_per_process),
     )
+
+
+def _slot_count(concurrency: int, processes: int | None) -> int:
+    concurrency = job_count(concurrency, "concurrency", 1)
+    if processes is None:
+        return concurrency
+    if concurrency > 1:
+        raise ValueError("use either concurrency or processes: each process runs one job at a time")
+    return job_count(processes, "processes", 1)
+
+
+def _process_limits(processes: int | None, jobs: int | None, memory: int | None) -> ProcessLimits | None:
+    if processes is None:
+        if jobs is not None or memory is not None:
+            raise ValueError("max_jobs_per_process and max_memory_per_process need processes")
+        return None
+    if jobs is not None:
+        jobs = check_count(jobs, "max_jobs_per_process", 1)
+    if memory is not None:
+        memory = check_count(memory, "max_memory_per_process (in bytes)", 1_000_000)
+        if sys.platform == "win32":
+            raise ValueError("max_memory_per_process is not available on Windows")
+    return ProcessLimits(jobs, memory)
 
 
 class WrongHandler(TypeError):

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.reasons import awaited_frames
@@ -32,6 +32,13 @@ _CLEAN_UP_S = 1.0
 def task_handle(topic: AsyncTopic[Any], options: WorkOptions) -> TaskHandle:
     """A new worker of the topic's client, for an executor on the running event loop."""
     return TaskHandle(options.plan, topic._session, raise_errors=options.raise_errors)
+
+
+def raise_logged(error: BaseException, group: str) -> NoReturn:
+    """Raise what has stopped a worker. It is logged too, since a background task is often awaited only at shutdown."""
+    if isinstance(error, LogMQError | WrongHandler | RuntimeError):
+        _log.error("the worker of group %s has stopped: %s", group, error)
+    raise error
 
 
 class TaskExecutor(Executor):
@@ -60,9 +67,7 @@ class TaskExecutor(Executor):
                     await asyncio.wait(self._tasks.values(), timeout=_CLEAN_UP_S)
                 pools.exit_despite(self._pool_calls)
         if (error := self._dispatcher.error) is not None:
-            if isinstance(error, LogMQError | WrongHandler | RuntimeError):  # its task may be awaited only at shutdown
-                _log.error("the worker of group %s has stopped: %s", self._handle.worker.plan.group, error)
-            raise error
+            raise_logged(error, self._handle.worker.plan.group)
 
     def start(self, hold: Hold) -> None:
         """Call the handler in a new task."""

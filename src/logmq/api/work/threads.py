@@ -6,7 +6,6 @@ gevent they are greenlets of the caller. They are daemons, since a stuck one mus
 
 from __future__ import annotations
 
-import asyncio
 import sys
 import threading
 import traceback
@@ -18,14 +17,12 @@ from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from logmq.api.jobs.blocking import Job, ThreadHandle
+from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
-from logmq.api.tasks import Changes
 from logmq.api.work import calls, pools
-from logmq.api.work.dispatcher import Dispatcher, Executor
+from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.options import WorkOptions, check_handler
-from logmq.api.work.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:
@@ -35,7 +32,7 @@ _IDLE_CHECK_S = 30.0
 """How often an idle thread checks for the end, in case the event loop has ended without waking it."""
 
 
-class ThreadExecutor(Executor):
+class ThreadExecutor(BlockingExecutor):
     """One call of `Topic.work`. It uses the client of `topic`, and works on all topics in `options`."""
 
     def __init__(
@@ -43,15 +40,10 @@ class ThreadExecutor(Executor):
     ) -> None:
         """A job is abandoned `clean_up_s` after its time limit, which gives its timeout handler time to run."""
         check_handler(handler, is_async_wanted=False)
+        super().__init__(options, topic)
         self._handler = handler
         self._clean_up_s = clean_up_s
         self._codecs = options.codecs
-        self._handle = ThreadHandle(options.plan, topic._runner, raise_errors=options.raise_errors)
-        self._runner = self._handle.runner
-        self._dispatcher = Dispatcher(self._handle, options, self)
-        self._dispatching: asyncio.Task[None] | None = None
-        self._changes = Changes()
-        self._is_over = False
         self._thread_count = 0
         self._unassigned: deque[Hold] = deque()
         """The jobs that wait for a new thread."""
@@ -66,48 +58,33 @@ class ThreadExecutor(Executor):
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Work until the dispatcher ends. An exception from the program's signal handler counts as a signal."""
-        interruption: BaseException | None = None
-        with listening_for_signals(self._dispatcher.interrupt):
-            for interruptions_left in (2, 1, 0):
-                try:
-                    self._start_threads()
-                    break
-                except BaseException as error:
-                    interruption = interruption or error
-                    self._dispatcher.interrupt()
-                    if not interruptions_left:
-                        raise
-        pools.exit_despite({frame for _, frame in list(self._callers.values())})
-        if (failure := interruption or self._dispatcher.error) is not None:
-            raise failure
+        """Work until the dispatcher ends."""
+        try:
+            super().run()
+        finally:
+            pools.exit_despite({frame for _, frame in list(self._callers.values())})
 
-    def _start_threads(self) -> None:
-        with suppress(ClientClosed):
-            while (wanted_count := self._runner.call(self._wait_for_shortage())) is not None:
-                while self._thread_count < wanted_count:
-                    threading.Thread(target=self._serve, name=f"job-{self._thread_count}", daemon=True).start()
-                    self._thread_count += 1
-                while self._timeout_calls:
-                    threading.Thread(target=self._timeout_calls.popleft(), name="job-timeout", daemon=True).start()
+    def _supervise(self) -> None:
+        while (wanted_count := self._runner.call(self._wait_for_shortage())) is not None:
+            while self._thread_count < wanted_count:
+                threading.Thread(target=self._serve, name=f"job-{self._thread_count}", daemon=True).start()
+                self._thread_count += 1
+            while self._timeout_calls:
+                threading.Thread(target=self._timeout_calls.popleft(), name="job-timeout", daemon=True).start()
 
     # -- the event loop ----------------------------------------------------------------------------------------------
 
     async def _wait_for_shortage(self) -> int | None:
         """The number of threads that are needed, once there are too few; None at the end."""
-        if self._dispatching is None:
-            self._dispatching = asyncio.create_task(self._dispatcher.run())
-            self._dispatching.add_done_callback(self._end)
+        dispatching = self._dispatch()
         while not (self._is_over or self._timeout_calls or self._dispatcher.call_count > self._thread_count):
             await self._changes.wait()
         if self._is_over:
-            self._dispatching.result()
+            dispatching.result()
             return None
         return self._dispatcher.call_count
 
-    def _end(self, _: object) -> None:
-        self._is_over = True
-        self._changes.notify()
+    def _end(self) -> None:
         while self._idle:
             self._idle.pop()(None)
 

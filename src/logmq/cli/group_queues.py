@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -42,6 +44,7 @@ from logmq.wire.job_state import JobState
 
 STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40
+_TASK_SIZE = 80
 _ERROR_SIZE = 200
 _TRACEBACK = "\nTraceback (most recent call last):"
 
@@ -143,6 +146,7 @@ def _print_jobs(found: Sequence[JobAnswer]) -> None:
         "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
         "WORKER": [job.worker or "-" for job in found],
+        "TASK": [_one_line(_task_of(job.record), _TASK_SIZE) for job in found],
         "VALUE": [_one_line(_value_of(job.record), _PREVIEW_SIZE) for job in found],
         "ERROR": [_one_line((job.error or "-").partition(_TRACEBACK)[0], _ERROR_SIZE) for job in found],
     }
@@ -155,6 +159,18 @@ def _priority_of(record: RecordAnswer | None) -> str:
 
     values = [] if record is None else [bytes_of(one.value) for one in record.headers if one.name == PRIORITY]
     return _one_line(text_of(values[0]), _PREVIEW_SIZE) if values and values[0] else "-"
+
+
+def _task_of(record: RecordAnswer | None) -> str:
+    """The name of a task, which Celery has in a header and Django in the value."""
+    if record is None:
+        return "-"
+    envelope = next((one.value for one in record.headers if one.name == "celery"), None)
+    with suppress(ValueError, TypeError, KeyError, RecursionError):
+        fields = json.loads(envelope)["headers"] if isinstance(envelope, str) else json.loads(record.value)
+        if isinstance(fields["task"], str) and fields["task"].isprintable():
+            return fields["task"]
+    return "-"
 
 
 def _value_of(record: RecordAnswer | None) -> str:

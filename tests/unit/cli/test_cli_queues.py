@@ -315,6 +315,14 @@ def test_priorities_pauses_and_single_jobs(log: Broker, name: str, capsys: Any) 
     assert printed(capsys, "group", "job", name, name, "0-1").endswith("last):\n File x\n")
 
 
+def test_jobs_are_listed_with_the_names_of_their_tasks(log: Broker, name: str, capsys: Any) -> None:
+    log.topic(name).send(b"\x80", headers={"celery": '{"headers": {"task": "shop.bill"}}'})
+    log.topic(name).send_many([b'{"task": "shop.mail"}', b'{"task": 1}', b"[]", b"\xff", None])
+    log.queue(name, name).create()
+    lines = printed(capsys, "group", "jobs", name, name).splitlines()
+    assert [line.split()[4] for line in lines] == ["TASK", "shop.bill", "shop.mail", "-", "-", "-", "-"]
+
+
 def test_dump_shows_the_changes_to_queues(log: Broker, running: Any, name: str, capsys: Any) -> None:
     log.topic(name).send(b"a", dedup_id=b"\xff")
     next(log.topic(name).jobs(name, name="w1")).reject("no")

@@ -18,6 +18,7 @@ import { QueueScreen } from "./screens/queue/queue";
 import { Queues } from "./screens/queues";
 import { SubjectScreen } from "./screens/registry/subject";
 import { Subjects } from "./screens/registry/subjects";
+import { SchedulesScreen } from "./screens/schedules";
 import { Settings } from "./screens/settings";
 import { TopicScreen } from "./screens/topic/topic";
 import { Topics } from "./screens/topics";
@@ -32,6 +33,7 @@ const SECTIONS: { name: string; title: string; icon: IconName; href: string }[] 
   { name: "", title: "Overview", icon: "overview", href: "#/" },
   { name: "topics", title: "Topics", icon: "topics", href: link("topics") },
   { name: "queues", title: "Queues", icon: "queues", href: link("queues") },
+  { name: "schedules", title: "Schedules", icon: "clock", href: link("schedules") },
   { name: "groups", title: "Groups", icon: "groups", href: link("groups") },
   { name: "schemas", title: "Schemas", icon: "schemas", href: link("schemas") },
   { name: "cluster", title: "Cluster", icon: "cluster", href: link("cluster") },
@@ -87,6 +89,7 @@ function Screen({ route: { path, query } }: { route: Route }) {
     const [, group, topic, part] = path;
     return group === undefined || topic === undefined ? <Queues /> : <QueueScreen group={group} topic={topic} tab={part} query={query} />;
   }
+  if (section === "schedules") return <SchedulesScreen />;
   if (section === "groups") return name === undefined ? <Groups /> : <GroupScreen name={name} tab={tab} />;
   if (section === "schemas") return name === undefined ? <Subjects /> : <SubjectScreen name={name} version={tab} query={query} />;
   if (section === "settings") return <Settings />;

@@ -404,6 +404,20 @@ def test_ticks_are_written_with_the_current_rights_of_the_owner(
     assert stage.values("t") == [b"x", b"x"]
 
 
+def test_messages_are_listed_on_request_to_those_who_may_read_them(stage: Stage) -> None:  # noqa: F811
+    for name in ("open", "secret"):
+        stage.log.topic(name).schedule("s", b"\xff", key="k", priority=5, every=HOUR_S)
+    stage.allow("read topic:open")
+    stage.allow("describe topic:secret")
+
+    def messages(path: str) -> list[Any]:
+        return [one.get("message") for one in stage.call("GET", path, "ada").json()["schedules"]]
+
+    message = {"key": "k", "value": {"base64": "/w=="}, "headers": [{"name": "logmq-job-priority", "value": "5"}]}
+    assert messages("/schedules?messages=true") == [message, None]
+    assert messages("/schedules") == [None, None]
+
+
 def test_one_user_cannot_use_up_the_shared_size_limit(stage: Stage) -> None:  # noqa: F811
     stage.log.create_topic("t")
     stage.allow("write topic:t")

@@ -67,8 +67,8 @@ export async function changeRemainingJobs(queue: QueueName, action: JobAction, i
   }
 }
 
-export const getGroupSettings = async (group: string, signal: AbortSignal) =>
-  (await call<Schemas["GroupSettingsAnswer"]>(`/groups/${segment(group)}/settings`, { signal })).settings;
+export const getGroupSettings = async (group: string, signal?: AbortSignal) =>
+  (await call<Schemas["GroupSettingsAnswer"]>(`/groups/${segment(group)}/settings`, signal ? { signal } : {})).settings;
 
 export const changeGroupSetting = (group: string, name: string, value: string | null) =>
   call<unknown>(`/groups/${segment(group)}/settings`, { method: "PATCH", body: { settings: { [name]: value } } });

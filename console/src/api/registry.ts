@@ -1,6 +1,6 @@
 /** The calls of the schema registry, which follow Confluent's REST API. */
 
-import { call, isMissing, query, segment } from "./client";
+import { call, query, segment } from "./client";
 
 export interface SubjectVersion {
   subject: string;
@@ -18,8 +18,8 @@ export interface SchemaVersion extends SubjectVersion {
 
 export interface Compatibility {
   level: string;
-  /** False if the subject follows the registry's default. */
-  isOwn: boolean;
+  /** The API does not tell whether a subject inherits this level or has set the same one. */
+  isDefault: boolean;
 }
 
 const pathOf = (subject: string) => `/subjects/${segment(subject)}/versions`;
@@ -37,12 +37,11 @@ export const getReferrers = ({ subject, version }: SubjectVersion, signal: Abort
 
 export const getVersionsOfSchema = (id: number, signal: AbortSignal) => call<SubjectVersion[]>(`/schemas/ids/${id}/versions`, { signal });
 
-const getLevel = async (path: string, signal: AbortSignal) => (await call<{ compatibilityLevel?: string }>(path, { signal })).compatibilityLevel;
+const getLevel = async (path: string, signal: AbortSignal) => (await call<{ compatibilityLevel: string }>(path, { signal })).compatibilityLevel;
 
 export const getDefaultLevel = (signal: AbortSignal) => getLevel("/config", signal);
 
 export async function getCompatibility(subject: string, signal: AbortSignal): Promise<Compatibility> {
-  const path = `/config/${segment(subject)}`;
-  const own = await getLevel(path, signal).catch((error: unknown) => (isMissing(error) ? undefined : Promise.reject(error)));
-  return { level: own ?? (await getLevel(`${path}?defaultToGlobal=true`, signal))!, isOwn: own !== undefined };
+  const [level, defaultLevel] = await Promise.all([getLevel(`/config/${segment(subject)}?defaultToGlobal=true`, signal), getDefaultLevel(signal)]);
+  return { level, isDefault: level === defaultLevel };
 }

@@ -496,6 +496,12 @@ export interface components {
             last_tick_ms: number | null;
             owner: string;
             problem: string | null;
+            message?: components["schemas"]["ScheduleMessage"];
+        };
+        ScheduleMessage: {
+            key: string | components["schemas"]["Base64"] | null;
+            value: string | components["schemas"]["Base64"] | null;
+            headers: components["schemas"]["HeaderAnswer"][];
         };
         NewSchedule: {
             value: unknown;

@@ -50,6 +50,8 @@ export type Header = Schemas["HeaderAnswer"];
 export type DecodedPair = Schemas["DecodedAnswer"];
 /** A stored record. Its value is a `Payload`, since the console never asks for values as JSON. */
 export type StreamRecord = Schemas["RecordAnswer"] & { value: Payload };
+/** What a stored record and the message of a schedule have in common. */
+export type Message = Pick<StreamRecord, "key" | "value" | "headers" | "decoded">;
 export type RecordPage = Omit<Schemas["RecordsAnswer"], "records"> & { records: StreamRecord[] };
 export type NewRecord = Schemas["NewRecord"];
 export type StoredAt = Schemas["Placed"];

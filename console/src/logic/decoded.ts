@@ -1,6 +1,6 @@
 /** Keys and values that the broker has decoded, as from Avro or Protobuf. */
 
-import type { StreamRecord } from "../api/types";
+import type { Message, StreamRecord } from "../api/types";
 
 type Part = "key" | "value";
 
@@ -12,7 +12,7 @@ export interface Decoded {
 }
 
 /** Null where what is stored can be read as it is, or could not be decoded. */
-export function decodedOf({ decoded, ...record }: StreamRecord, part: Part): Decoded | null {
+export function decodedOf({ decoded, ...record }: Message, part: Part): Decoded | null {
   const encoding = decoded?.[`${part}_encoding`];
   if (!decoded || !encoding || encoding === "text" || encoding === "binary" || decoded[`${part}_problem`]) return null;
   if (encoding === "json" && isReadable(record[part])) return null;
@@ -22,7 +22,7 @@ export function decodedOf({ decoded, ...record }: StreamRecord, part: Part): Dec
 }
 
 /** Why it could not be decoded. */
-export function problemOf({ decoded }: StreamRecord, part: Part): string | undefined {
+export function problemOf({ decoded }: Message, part: Part): string | undefined {
   return decoded?.[`${part}_problem`] ?? undefined;
 }
 

@@ -1,28 +1,13 @@
 /** What the console reads from a job and a queue's settings. */
 
-import type { Job, StreamRecord } from "../api/types";
-import { jsonOf } from "./json";
+import type { Message } from "../api/types";
 
-const headerOf = ({ record }: Job, name: string) => record?.headers.find((header) => header.name === name)?.value ?? null;
+export const headerOf = ({ headers }: Message, name: string) => headers.find((header) => header.name === name)?.value ?? null;
 
 /** 0 if the job has no priority, or an invalid one. */
-export function priorityOf(job: Job): number {
-  const value = headerOf(job, "logmq-job-priority");
+export function priorityOf(message: Message): number {
+  const value = headerOf(message, "logmq-job-priority");
   return typeof value === "string" && /^[+-]?(100|0?\d\d?)$/.test(value) ? Number(value) : 0;
-}
-
-/** The name of a Celery task, whose value has only its arguments. Null for other jobs. */
-export function taskOf(job: Job): string | null {
-  const task = (jsonOf(headerOf(job, "celery")) as { headers?: { task?: unknown } } | null | undefined)?.headers?.task;
-  return typeof task === "string" ? task : null;
-}
-
-const EMPTY_WORKFLOW = ', {"callbacks": null, "errbacks": null, "chain": null, "chord": null}]';
-
-/** A Celery message without the part after its arguments, if that is empty. It is cut as text, because parsing would round large numbers. */
-export function withoutEmptyWorkflow(record: StreamRecord): StreamRecord {
-  const { value } = record;
-  return typeof value === "string" && value.endsWith(EMPTY_WORKFLOW) ? { ...record, value: `${value.slice(0, -EMPTY_WORKFLOW.length)}]` } : record;
 }
 
 /** An error's first line is its summary. A traceback may follow. */

@@ -145,6 +145,10 @@ function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker
   const p50 = recent && quantile(recent, 0.5);
   const syncs = recentRate(looks, (look) => histogram(look).count, RATE_SPAN_MS) ?? 0;
   const [value, unit] = p99 === null ? ["–", ""] : latency(p99).split(" ");
+  // The page knows only what has happened since it was opened, which may be less than a minute ago.
+  const watched_ms = pair ? pair[0].time_ms - pair[1].time_ms : 0;
+  const period = watched_ms > LATENCY_SPAN_MS * 0.95 ? "the last minute" : `the last ${duration(watched_ms)}`;
+  const caption = p99 === null ? `nothing ${cluster ? "committed" : "synced"} in ${period}` : `${unit} p99 of ${period}`;
   const lines: Line[] = [
     { name: "p50", tone: "one", points: quantiles(looks, histogram, 0.5) },
     { name: "p99", tone: "three", points: quantiles(looks, histogram, 0.99) },
@@ -153,7 +157,7 @@ function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker
     <Panel
       title={cluster ? "Commit (object and transaction)" : "Disk sync (fdatasync)"}
       value={value!}
-      unit={p99 === null ? `nothing ${cluster ? "committed" : "synced"} in the last minute` : `${unit} p99 of the last minute`}
+      unit={pair ? caption : "measuring…"}
       aside={
         <>
           {p50 !== null && `p50 ${latency(p50)} · `}

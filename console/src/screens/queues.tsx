@@ -6,6 +6,7 @@ import type { QueueRow } from "../api/types";
 import { queueCommands } from "../commands";
 import { compact, plural } from "../logic/format";
 import { useResource } from "../resource";
+import { link } from "../router";
 import { none } from "../session";
 import { SearchBox } from "../ui/controls";
 import { Commands } from "../ui/copy";
@@ -20,8 +21,14 @@ export function Queues() {
   const wanted = search.value.trim().toLowerCase();
   const queues = data.value;
   const found = queues?.filter((row) => `${row.topic} for ${row.group}`.toLowerCase().includes(wanted)) ?? [];
+  const facts = (
+    <>
+      {queues && queues.length > 0 && <span>{plural(queues.length, "queue")}</span>}
+      <a href={link("schedules")}>schedules</a>
+    </>
+  );
   return (
-    <Page title="Queues" facts={queues && queues.length > 0 && <span>{plural(queues.length, "queue")}</span>}>
+    <Page title="Queues" facts={facts}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
       {queues === null && error.value === null && <Waiting />}
       {queues && queues.length > 0 && (

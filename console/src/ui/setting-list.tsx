@@ -10,6 +10,9 @@ import { say } from "./toast";
 
 type Setting = TopicSetting | GroupSetting;
 
+/** A limit such as `queue.rate.limit:emails` has no default: without it, the limit of the group applies. */
+const isOfQueue = (name: string) => name.includes(":");
+
 interface ListProps {
   settings: readonly Setting[];
   /** What a value is called that has not been set. */
@@ -24,7 +27,8 @@ export function SettingList({ settings, fallback, mayChange, save, onChange }: L
   const editing = useSignal<Setting | null>(null);
   const change = async (name: string, value: string | null) => {
     await save(name, value);
-    say(value === null ? `${name} was reset to the ${fallback}` : `${name} is ${value} now`);
+    const reset = isOfQueue(name) ? "removed" : `reset to the ${fallback}`;
+    say(value === null ? `${name} was ${reset}` : `${name} is ${value} now`);
     onChange();
   };
   return (
@@ -38,7 +42,7 @@ export function SettingList({ settings, fallback, mayChange, save, onChange }: L
             </div>
             <div class="setting-value">
               <b class="mono">{setting.value}</b>
-              {setting.source === "default" ? <span>{fallback}</span> : <Badge tone="accent">set for this {setting.source}</Badge>}
+              {setting.source === "default" ? <span>{fallback}</span> : <Badge tone="accent">set for this {isOfQueue(setting.name) ? "queue" : setting.source}</Badge>}
             </div>
             <div class="setting-ways setting-actions">
               {mayChange && <Button onClick={() => (editing.value = setting)}>Change</Button>}
@@ -77,7 +81,7 @@ function EditSetting({ setting, change, onClose }: EditProps) {
       onSubmit={() => void apply(value.value.trim())}
       actions={
         <>
-          {setting.source !== "default" && <Button onClick={() => void apply(null)}>Reset to default</Button>}
+          {setting.source !== "default" && <Button onClick={() => void apply(null)}>{isOfQueue(setting.name) ? "Remove" : "Reset to default"}</Button>}
           <Button look="primary" type="submit" disabled={value.value.trim() === ""}>
             Change
           </Button>

@@ -1,6 +1,7 @@
+import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Broker } from "./support/broker";
+import { Broker, PYTHON } from "./support/broker";
 import { type Console, openConsole, PHONE } from "./support/console";
 import { seedQueue } from "./support/seed";
 
@@ -98,7 +99,7 @@ test("a queue is paused, resumed and given a rate limit, and shows priorities an
   expect(await broker.call("GET", queue)).toMatchObject({ paused: true, rate_limit: 0.5 });
   await click(view, "Resume");
   await page.getByText("This queue is paused.").waitFor({ state: "detached" });
-  await page.getByRole("link", { name: "Schedules" }).click();
+  await page.getByRole("main").getByRole("link", { name: "Schedules" }).click();
   await view.rows("Schedules").getByText("every 365 d").waitFor();
 });
 
@@ -165,4 +166,79 @@ test("waits are measured by the broker's clock", async () => {
   await view.page.clock.setSystemTime(Date.now() + 5.5 * 86_400_000);
   await view.goto("#/queues/senders/faxes");
   expect(await view.page.getByText("longest wait").textContent()).not.toContain("5 d");
+});
+
+test("a limit applies to one queue, and the group's limit returns when it is removed", async () => {
+  for (const topic of ["texts", "calls"]) {
+    await broker.call("POST", `/topics/${topic}/records`, { records: [{ value: "a" }] });
+    await broker.call("PUT", `/groups/phones/queues/${topic}`);
+  }
+  await broker.call("PATCH", "/groups/phones/settings", { settings: { "queue.rate.limit": "20" } });
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  const change = async (limit: string, before: string, after: string) => {
+    await page.getByLabel("More actions").click();
+    await click(view, limit);
+    const field = page.getByRole("dialog").getByRole("textbox");
+    expect(await field.inputValue()).toBe(before);
+    await field.fill(after);
+    await page.keyboard.press("Enter");
+    await field.waitFor({ state: "detached" });
+  };
+  await view.goto("#/queues/phones/texts");
+  await change("Rate limit…", "", "2.5");
+  await page.getByText("limited to 2.5/s").waitFor();
+  expect(await broker.call("GET", "/groups/phones/queues/calls")).toMatchObject({ rate_limit: 20 });
+  await change("Rate limit…", "2.5", "");
+  await page.getByText("limited to 20/s").waitFor();
+  await change("Concurrency limit…", "", "3");
+  await view.goto("#/groups/phones/settings");
+  await page.getByRole("listitem").filter({ hasText: "queue.max.in.progress:texts" }).getByText("set for this queue").waitFor();
+});
+
+const SEND_TASKS = `
+import sys, celery, logmq
+from logmq.django.messages import Call, encode
+address, markup = sys.argv[1:]
+app = celery.Celery(broker=f"logmq://{address}")
+app.send_task("shop.bill", [7], {"note": markup}, serializer="pickle", compression="zlib")
+with logmq.Client(address) as client:
+    client.topic("celery.queue.celery").send(encode(Call("shop.tasks.render", ["x" * 500_000], {"page": 2**53 + 1}, "5f3a")))
+`;
+
+test("tasks of Celery and Django are shown by name and arguments, also when they are pickled, large or dead", async () => {
+  execFileSync(PYTHON, ["-c", SEND_TASKS, `127.0.0.1:${broker.port}`, MARKUP]);
+  const queue = "/groups/celery/queues/celery.queue.celery";
+  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?count=2`);
+  for (const { receipt } of taken.jobs) await broker.call("POST", `${queue}/reject`, { receipt, reason: "failed" });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/queues/celery/celery.queue.celery/dead");
+  await view.rows("Jobs").getByText(`shop.bill 7, note='${MARKUP}'`).waitFor();
+  await view.rows("Jobs").getByText("shop.tasks.render", { exact: true }).click();
+  await view.page.getByRole("dialog").getByText("xxx…, page=9007199254740993").waitFor();
+  expect(await view.page.evaluate(() => "hacked" in globalThis)).toBe(false);
+});
+
+test("all schedules are on one page with their messages, and those without a worker are marked", async () => {
+  const yearly = { every_ms: 365 * 86_400_000 };
+  await broker.call("PUT", "/topics/chores/schedules/sweep", { ...yearly, value: { task: "house.sweep", args: [3] }, priority: 5 });
+  await broker.call("PUT", "/topics/forgotten/schedules/remind", { ...yearly, value: MARKUP });
+  await broker.call("POST", "/topics/chores/records", { records: [{ value: "a" }] });
+  await broker.call("POST", "/groups/cleaners/queues/chores/take?lock_ms=3600000");
+  const view = await openConsole({ url: broker.url });
+  const row = (name: string) => view.rows("Schedules").filter({ hasText: name });
+  await view.goto("#/schedules");
+  await row("remind").getByText("no worker").waitFor();
+  expect(await row("sweep").textContent()).toContain("choreshouse.sweep 3priority 5");
+  expect(await view.complaints()).toEqual([]);
+  await view.page.setViewportSize(PHONE);
+  await expect.poll(() => view.overhang()).toBeLessThanOrEqual(0);
+  await row("remind").click();
+  await view.page.getByRole("dialog").getByText(MARKUP).waitFor();
+});
+
+test("a freshly opened overview speaks only of the time that it has watched", async () => {
+  const view = await openConsole({ url: broker.url, anew: true });
+  await view.goto("#/");
+  await view.page.getByText(/(nothing synced in|p99 of) the last \d+ s/).waitFor();
 });

@@ -21,7 +21,7 @@ test("a topic leads to its subject, whose versions are compared and whose refere
   await view.goto("#/topics/orders/schemas");
   await page.getByRole("link", { name: "orders-value" }).click();
   await page.getByRole("link", { name: "topic orders" }).waitFor();
-  await page.getByText("BACKWARD_TRANSITIVE set for this subject").waitFor();
+  await page.getByText("BACKWARD_TRANSITIVE differs from the default").waitFor();
   await page.getByRole("radio", { name: "Changes" }).click();
   await page.getByLabel("Compared with").selectOption("1");
   await page.getByText("From version 1 to 3").waitFor();
@@ -33,7 +33,7 @@ test("a topic leads to its subject, whose versions are compared and whose refere
   await page.setViewportSize(PHONE);
   await expect.poll(() => view.overhang()).toBeLessThanOrEqual(0);
   await page.getByRole("link", { name: "shop.Address, version 1" }).click();
-  await page.getByText("BACKWARD the default").waitFor();
+  await page.getByText("BACKWARD same as the default").waitFor();
   await page.getByRole("link", { name: "orders-value, version 3" }).waitFor();
 });
 

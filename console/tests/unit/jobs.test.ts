@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import type { Schedule } from "../../src/api/schedules";
-import type { GroupRow, Job, QueueRow, StreamRecord } from "../../src/api/types";
+import type { GroupRow, QueueRow } from "../../src/api/types";
 import { concernsOf } from "../../src/logic/attention";
 import { ticks } from "../../src/logic/chart";
 import { barsOf } from "../../src/logic/job-history";
-import { partsOfError, priorityOf, rateText, taskOf, withoutEmptyWorkflow } from "../../src/logic/jobs";
+import { partsOfError, priorityOf, rateText } from "../../src/logic/jobs";
 
 const NOW = 1_800_000_000_000;
 
@@ -47,11 +47,9 @@ test("an error is a summary and maybe a traceback", () => {
   expect(partsOfError("KeyError: 'a'\r\n\r\n  File x\n    f()\n")).toEqual({ summary: "KeyError: 'a'", traceback: "  File x\n    f()" });
 });
 
-test("a job's priority and its Celery task come from its headers, which may hold anything", () => {
-  const job = (name: string, value: string) => ({ record: { headers: [{ name, value }] } }) as Job;
+test("a job's priority comes from its headers, which may hold anything", () => {
+  const job = (name: string, value: string) => ({ key: null, value: null, headers: [{ name, value }] });
   expect(["100", "-5", "+7", "101", "1e1", "high"].map((value) => priorityOf(job("logmq-job-priority", value)))).toEqual([100, -5, 7, 0, 0, 0]);
-  const envelopes = ['{"headers": {"task": "shop.bill"}}', '{"headers": {"task": {}}}', "null", "{"];
-  expect(envelopes.map((value) => taskOf(job("celery", value)))).toEqual(["shop.bill", null, null, null]);
 });
 
 test("a rate limit is written in a unit that suits it", () => {
@@ -64,11 +62,4 @@ test("the bars of a history add up whole intervals, end now, and leave out what 
   expect([bars.times.length, bars.times.at(-1)]).toEqual([60, NOW]);
   expect(bars.done).toEqual([...new Array<number>(59).fill(6), 3]);
   expect(ticks(7, "whole")).toEqual([0, 5, 10]);
-});
-
-test("a Celery message is listed without its workflow only if that is empty", () => {
-  const message = (chain: string) => `[[9007199254740993], {}, {"callbacks": null, "errbacks": null, "chain": ${chain}, "chord": null}]`;
-  const listed = (value: string) => withoutEmptyWorkflow({ value } as StreamRecord).value;
-  expect(listed(message("null"))).toBe("[[9007199254740993], {}]");
-  expect(listed(message("[{}]"))).toBe(message("[{}]"));
 });

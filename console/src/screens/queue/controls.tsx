@@ -1,16 +1,35 @@
-/** The buttons that pause and resume a queue and set its rate limit. */
+/** The buttons that pause and resume a queue and set its limits. */
 
 import { useSignal } from "@preact/signals";
 import { words } from "../../api/client";
-import { changeGroupSetting, setPaused } from "../../api/queues";
-import type { Queue } from "../../api/types";
+import { changeGroupSetting, getGroupSettings, setPaused } from "../../api/queues";
+import type { GroupSetting, Queue } from "../../api/types";
 import { go, link } from "../../router";
 import { Button, TextField } from "../../ui/controls";
 import { FormDialog } from "../../ui/form-dialog";
 import { Menu } from "../../ui/menu";
 import { say } from "../../ui/toast";
 
-const RATE_LIMIT = "queue.rate.limit";
+/** Settings of a group. With a colon and a topic after its name, each applies to that queue only. */
+const LIMITS = [
+  {
+    setting: "queue.rate.limit",
+    title: "Rate limit",
+    label: "Jobs per second",
+    meaning: "Limits how many jobs of this queue start per second, across all workers. 0.5 starts one job every two seconds.",
+  },
+  {
+    setting: "queue.max.in.progress",
+    title: "Concurrency limit",
+    label: "Jobs at once",
+    meaning: "Limits how many jobs of this queue run at once, across all workers.",
+  },
+];
+
+interface Editing {
+  limit: (typeof LIMITS)[number];
+  settings: GroupSetting[];
+}
 
 interface ControlsProps {
   queue: Queue;
@@ -20,9 +39,16 @@ interface ControlsProps {
 }
 
 export function QueueControls({ queue, operations, onChange }: ControlsProps) {
-  const limiting = useSignal(false);
+  const editing = useSignal<Editing | null>(null);
+  const edit = async (limit: Editing["limit"]) => {
+    try {
+      editing.value = { limit, settings: await getGroupSettings(queue.group) };
+    } catch (failure) {
+      say(words(failure));
+    }
+  };
   const items = [
-    ...(operations.includes("alter_configs") ? [{ title: "Rate limit…", onChoose: () => (limiting.value = true) }] : []),
+    ...(operations.includes("alter_configs") ? LIMITS.map((limit) => ({ title: `${limit.title}…`, onChoose: () => void edit(limit) })) : []),
     ...(operations.includes("describe_configs") ? [{ title: "Group settings", onChoose: () => go(link("groups", queue.group, "settings")) }] : []),
   ];
   const toggle = async () => {
@@ -42,31 +68,32 @@ export function QueueControls({ queue, operations, onChange }: ControlsProps) {
           {queue.paused ? "Resume" : "Pause"}
         </Button>
       )}
-      {limiting.value && <RateLimit queue={queue} onDone={onChange} onClose={() => (limiting.value = false)} />}
+      {editing.value && <LimitDialog {...editing.value} queue={queue} onDone={onChange} onClose={() => (editing.value = null)} />}
     </>
   );
 }
 
-function RateLimit({ queue, onDone, onClose }: { queue: Queue; onDone: () => void; onClose: () => void }) {
-  const text = useSignal(String(queue.rate_limit ?? ""));
-  const limit = text.value.trim() || null;
-  const removes = limit === null && queue.rate_limit !== null;
+function LimitDialog({ limit, settings, queue, onDone, onClose }: Editing & { queue: Queue; onDone: () => void; onClose: () => void }) {
+  const name = `${limit.setting}:${queue.topic}`;
+  const own = settings.find((setting) => setting.name === name);
+  const inherited = settings.find((setting) => setting.name === limit.setting && Number(setting.value) > 0);
+  const text = useSignal(own?.value ?? "");
+  const value = text.value.trim() || null;
+  const removes = value === null && own !== undefined;
   return (
     <FormDialog
-      title="Rate limit"
+      title={limit.title}
       action={removes ? "Remove the limit" : "Set the limit"}
-      disabled={limit === null && !removes}
-      submit={() => changeGroupSetting(queue.group, RATE_LIMIT, limit)}
-      done={removes ? "Rate limit removed" : "Rate limit set"}
+      disabled={value === null && !removes}
+      submit={() => changeGroupSetting(queue.group, name, value)}
+      done={`${limit.title} ${removes ? "removed" : "set"}`}
       onDone={onDone}
       onClose={onClose}
     >
-      <p>
-        Limits how many jobs start per second, across all workers. It applies to each queue of the group <b>{queue.group}</b>.
-      </p>
+      <p>{limit.meaning}</p>
       <TextField
-        label="Jobs per second"
-        hint="0.5 starts one job every two seconds. Leave it empty for no limit."
+        label={limit.label}
+        hint={inherited ? `Leave it empty to use the group's limit of ${inherited.value}.` : "Leave it empty for no limit."}
         isFirst
         value={text.value}
         onInput={(value) => (text.value = value)}

@@ -5,12 +5,13 @@ import { brokerNow } from "../../api/clock";
 import { getJob, type QueueName } from "../../api/queues";
 import type { Job } from "../../api/types";
 import { ago, count, timestamp } from "../../logic/format";
-import { partsOfError, priorityOf, taskOf } from "../../logic/jobs";
+import { partsOfError } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { CopyButton } from "../../ui/copy";
 import { Dialog } from "../../ui/dialog";
 import { Badge, Facts, Notice, Problem, Waiting, type Tone } from "../../ui/page";
 import { Contents } from "../topic/message";
+import { summaryFacts } from "./summary";
 
 const REFRESH_MS = 3000;
 
@@ -43,9 +44,8 @@ function JobDetails({ job }: { job: Job }) {
   const when = (time_ms: number | null) => time_ms && `${timestamp(time_ms)} (${ago(time_ms, brokerNow())})`;
   const facts: [string, ComponentChildren][] = [
     ["State", <Badge tone={TONES[job.state]}>{job.state}</Badge>],
-    ["Task", taskOf(job)],
+    ...(job.record ? summaryFacts(job.record) : []),
     ["Attempts", job.state !== "finished" && count(job.attempts)],
-    ["Priority", priorityOf(job)],
     [TIMES[job.state], when(job.time_ms)],
     ["Worker", job.worker],
     ["Lock expires", when(job.lock_expires_ms)],

@@ -8,18 +8,18 @@ import { brokerNow } from "../../api/clock";
 import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
 import type { Job, JobState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isJobId, partsOfError, priorityOf, taskOf, withoutEmptyWorkflow } from "../../logic/jobs";
+import { isJobId, partsOfError } from "../../logic/jobs";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
 import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
-import { Badge, Empty, Notice, Problem, Waiting } from "../../ui/page";
+import { Empty, Notice, Problem, Waiting } from "../../ui/page";
 import { say } from "../../ui/toast";
-import { Value } from "../topic/message-list";
 import { Marked } from "../topic/payload-view";
 import { JobDialog, TIMES } from "./job";
 import { ACTIONS, Confirm, verbOf, type Question } from "./job-actions";
 import { useJobPage, useJobSearch } from "./job-lists";
+import { Summary } from "./summary";
 
 const PRIORITIES_SHOWN = 3;
 /** The broker keeps this many ready jobs in memory, and may not list those behind them. */
@@ -206,6 +206,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
             rows={jobs}
             keyOf={(job) => job.id}
             onOpen={(job) => onOpen(job.id)}
+            rowHeight={46}
             narrowRowHeight={state === "ready" ? 62 : 80}
           />
         )}
@@ -226,16 +227,10 @@ function columnsOf(state: JobState, search: string, buttons: (job: Job) => Compo
     cell: (job) => (job.error === null ? <span class="none">–</span> : <Marked text={partsOfError(job.error).summary} found={search} />),
   };
   const worker: Column<Job> = { title: "Worker", name: "note", cell: (job) => job.worker };
-  const value = (job: Job) => (
-    <>
-      {priorityOf(job) !== 0 && <Badge tone={priorityOf(job) > 0 ? "accent" : "plain"}>priority {priorityOf(job)}</Badge>}
-      {taskOf(job) && <b>{taskOf(job)} </b>}
-      {job.record ? <Value record={taskOf(job) ? withoutEmptyWorkflow(job.record) : job.record} search={search} /> : <span class="none">no longer stored</span>}
-    </>
-  );
+  const value = ({ record }: Job) => (record ? <Summary message={record} search={search} /> : <span class="none">no longer stored</span>);
   return [
     { title: "Job", name: "id", cell: (job) => job.id },
-    { title: "Value", name: "value", cell: value },
+    { title: "Message", name: "value", cell: value },
     state === "running" ? worker : error,
     { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
     { title: TIMES[state], name: "time", end: true, cell: ({ time_ms }) => time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time> },

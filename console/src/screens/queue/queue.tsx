@@ -10,7 +10,7 @@ import { rateText } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { link } from "../../router";
 import { Badge, Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
-import { Schedules } from "../topic/schedules";
+import { Schedules } from "../schedules";
 import { QueueControls } from "./controls";
 import { History } from "./history";
 import { Jobs } from "./jobs";

@@ -64,7 +64,7 @@ function Level({ subject }: { subject: string }) {
       {found && (
         <>
           <p>
-            <Badge tone={found.level === "NONE" ? "warn" : "accent"}>{found.level}</Badge> <span class="quiet">{found.isOwn ? "set for this subject" : "the default"}</span>
+            <Badge tone={found.level === "NONE" ? "warn" : "accent"}>{found.level}</Badge> <span class="quiet">{found.isDefault ? "same as the default" : "differs from the default"}</span>
           </p>
           <p class="quiet">{meaningOf(found.level)}</p>
         </>

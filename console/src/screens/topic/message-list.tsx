@@ -2,7 +2,7 @@
 
 import type { Signal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
-import type { StreamRecord, Topic } from "../../api/types";
+import type { Message, StreamRecord, Topic } from "../../api/types";
 import { consumeCommands, produceCommands } from "../../commands";
 import { decodedOf } from "../../logic/decoded";
 import { bytes, timestamp } from "../../logic/format";
@@ -117,7 +117,7 @@ function isOfToday(record: StreamRecord): boolean {
   return record.timestamp_ms !== null && record.timestamp_ms >= midnight && record.timestamp_ms < midnight + DAY_MS;
 }
 
-export function Value({ record, search }: { record: StreamRecord; search: string }) {
+export function Value({ record, search }: { record: Message; search: string }) {
   const value = decodedOf(record, "value")?.text ?? record.value;
   const preview = useMemo(() => (typeof value === "string" ? previewOf(value, search) : ""), [value, search]);
   if (value === null) return <span class="none">null</span>;

@@ -5,7 +5,7 @@ import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { getNewest, valuePath } from "../../api/broker";
 import { words } from "../../api/client";
-import type { Header, Payload, StreamRecord, Topic } from "../../api/types";
+import type { Header, Message, Payload, StreamRecord, Topic } from "../../api/types";
 import { decodedOf, problemOf } from "../../logic/decoded";
 import { ago, bytes, timestamp } from "../../logic/format";
 import { isStructure } from "../../logic/json";
@@ -71,7 +71,7 @@ export function Message({ topic, record, search, onDraft, onOpen }: MessageProps
 }
 
 /** Only the key, the value and the headers. The download comes from the page, since a dead job outlives its message in the topic. */
-export function Contents({ record, fileName }: { record: StreamRecord; fileName: string }) {
+export function Contents({ record, fileName }: { record: Message; fileName: string }) {
   const download = (isJson: boolean) => save(`${fileName}${isJson ? ".json" : ""}`, [payloadBytes(record.value).slice()], "application/octet-stream");
   return (
     <>
@@ -85,7 +85,7 @@ export function Contents({ record, fileName }: { record: StreamRecord; fileName:
 }
 
 interface PartProps {
-  record: StreamRecord;
+  record: Message;
   name: "key" | "value";
   search: string;
   /** Further things to do with it, which may be stored as JSON. */

@@ -24,7 +24,7 @@ import { Messages } from "./messages";
 import { Readers } from "./readers";
 import { Partitions } from "./partitions";
 import { Produce, type Draft } from "./produce";
-import { Schedules } from "./schedules";
+import { Schedules } from "../schedules";
 import { TopicSettings } from "./topic-settings";
 
 const REFRESH_MS = 3000;

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from logmq.broker.schedules.messages import checked_size, message_of
 from logmq.broker.schedules.scheduler import Scheduler, ScheduleServices, has_topic
 from logmq.broker.schedules.table import Definition, Deleted, Entry, Schedule, ScheduleTable, size_of
@@ -20,7 +22,8 @@ from logmq.log_relay import logger
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
 from logmq.storage.engine import LogStore
 from logmq.turns import in_turns
-from logmq.wire.http.schedules import ScheduleAnswer
+from logmq.wire.http.records import HeaderAnswer, field_of
+from logmq.wire.http.schedules import ScheduleAnswer, ScheduleMessage
 
 _log = logger(__name__)
 
@@ -207,15 +210,23 @@ class Schedules:
         return sorted(table.topics)
 
     @routed("schedules.page", key=_only_partition)
-    async def page(self, topics: list[str], after: tuple[str, str], limit: int) -> list[ScheduleAnswer]:
-        """Up to `limit` schedules of some of the `topics()`, in the order of topic and name, that come `after` one."""
+    async def page(
+        self, topics: list[str], after: tuple[str, str], limit: int, with_messages: frozenset[str] = frozenset()
+    ) -> list[ScheduleAnswer]:
+        """Up to `limit` schedules of some of the `topics()`, in the order of topic and name, that come `after` one.
+
+        Those of the topics in `with_messages` include their messages.
+        """
         scheduler = await self.coordinators.wait_for(0)
         scheduler.table.check_complete()
         found: list[ScheduleAnswer] = []
         async for topic in in_turns([one for one in topics if one >= after[0]]):
             entries = scheduler.table.topics.get(topic, {})
             names = sorted([name for name in entries if (topic, name) > after])[: limit - len(found)]
-            found += _answers(scheduler, topic, [entries[name] for name in names])
+            answers = _answers(scheduler, topic, [entries[name] for name in names])
+            if topic in with_messages:
+                answers = [replace(one, message=_message(entries[one.name].definition)) for one in answers]
+            found += answers
             if len(found) == limit:
                 break
         return found
@@ -249,6 +260,11 @@ def _answer(entry: Entry, problem: str | None) -> ScheduleAnswer:
         owner=definition.owner.principal,
         problem=problem,
     )
+
+
+def _message(definition: Definition) -> ScheduleMessage:
+    headers = [HeaderAnswer(name, field_of(value)) for name, value in definition.headers]
+    return ScheduleMessage(field_of(definition.key), field_of(definition.value), headers)
 
 
 @contextmanager

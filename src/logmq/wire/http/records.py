@@ -70,6 +70,16 @@ class RecordAnswer(Struct, frozen=True):
     """If the request asks for it."""
 
 
+def field_of(data: bytes | None) -> str | Base64 | None:
+    """A record's key, value or header as JSON has it: text if its bytes are UTF-8."""
+    if data is None:
+        return None
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return Base64(data)
+
+
 def bytes_of(field: str | Base64 | dict[str, str] | None) -> bytes | None:
     """The bytes of a record's key, value or header. A binary value is a `dict`, since its type is any JSON."""
     if isinstance(field, str):

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
-from msgspec import Meta, Raw, Struct
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from logmq.errors import InvalidSchedule, shown
 from logmq.limits import SCHEDULE_INTERVAL_MAX_MS, SCHEDULE_INTERVAL_MIN_MS, SCHEDULES_LISTED_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.producing import NO_TEXT, Header, Priority
-from logmq.wire.http.records import Base64
+from logmq.wire.http.records import Base64, HeaderAnswer
 
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
 
@@ -28,6 +28,14 @@ class NewSchedule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     priority: Priority | None = None
 
 
+class ScheduleMessage(Struct, frozen=True):
+    """What each tick of a schedule appends. Its priority is the header `logmq-job-priority`."""
+
+    key: str | Base64 | None
+    value: str | Base64 | None
+    headers: list[HeaderAnswer]
+
+
 class ScheduleAnswer(Struct, frozen=True):
     """A schedule. Its ticks are written with the rights of `owner`, and `problem` says why they are held up."""
 
@@ -40,6 +48,7 @@ class ScheduleAnswer(Struct, frozen=True):
     last_tick_ms: int | None
     owner: str
     problem: str | None
+    message: ScheduleMessage | UnsetType = UNSET
 
 
 class SchedulesQuery(Query, frozen=True):
@@ -50,6 +59,7 @@ class SchedulesQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=SCHEDULES_LISTED_MAX, description="schedules in one page")] = (
         SCHEDULES_LISTED_MAX
     )
+    messages: Annotated[bool, Meta(description="add the `message` of those whose topic you may read")] = False
 
 
 class SchedulePage(Struct, frozen=True):

@@ -15,6 +15,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.records.new_records import contents_of, only_record
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.ingest import ClientOrigin, open_topic
+from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.producing import NewRecord
 from logmq.wire.http.schedules import NewSchedule, SchedulePage, SchedulesQuery, check_schedule_name
 
@@ -25,9 +26,14 @@ async def list_schedules(request: Request) -> Response:
     """List one page of the schedules of all topics, or of one."""
     query, schedules = query_of(request, SchedulesQuery), context_of(request).broker.schedules
     wanted = None if query.topic is None else check_topic_name(query.topic)
-    topics = access_of(request).visible([one for one in await schedules.topics() if wanted in {None, one}])
+    access = access_of(request)
+    topics = access.visible([one for one in await schedules.topics() if wanted in {None, one}])
+    with_messages: frozenset[str] = frozenset()
+    if query.messages:
+        with_messages = frozenset(one for one in topics if access.may(Operation.READ, ResourceType.TOPIC, one))
+
     topic, _, name = query.after.partition("/")
-    found = await schedules.page(topics, (topic, name), query.limit + 1) if topics else []
+    found = await schedules.page(topics, (topic, name), query.limit + 1, with_messages) if topics else []
     page = found[: query.limit]
     return answer_json(SchedulePage(page, f"{page[-1].topic}/{page[-1].name}" if len(page) < len(found) else None))
 

@@ -16,30 +16,21 @@ from logmq.model import TopicMetadata
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput
 from logmq.records.records import BatchRecord
-from logmq.wire.http.records import Base64, DecodedAnswer, DecodingQuery, HeaderAnswer, RecordAnswer, Values
+from logmq.wire.http.records import DecodedAnswer, DecodingQuery, HeaderAnswer, RecordAnswer, Values, field_of
 
 
 def answer_of(partition: int, record: BatchRecord, values: Values = "text") -> RecordAnswer:
     """A record in the form that is encoded as JSON."""
-    value = _given(record.value)
+    value = field_of(record.value)
     return RecordAnswer(
         partition,
         record.offset,
         None if record.timestamp_ms == NO_TIME else record.timestamp_ms,
-        _given(record.key),
+        field_of(record.key),
         _as_json(record.value, value) if values == "json" and isinstance(value, str) else value,
-        [HeaderAnswer(name, _given(field)) for name, field in record.headers],
+        [HeaderAnswer(name, field_of(field)) for name, field in record.headers],
         size_of(record),
     )
-
-
-def _given(field: bytes | None) -> str | Base64 | None:
-    if field is None:
-        return None
-    try:
-        return field.decode()
-    except UnicodeDecodeError:
-        return Base64(field)
 
 
 def _as_json(field: bytes | None, text: str) -> Any:

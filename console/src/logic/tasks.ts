@@ -1,0 +1,100 @@
+/** Recognises the messages of Django's and Celery's tasks. Their arguments stay text, because parsing would round large numbers. */
+
+import type { Message } from "../api/types";
+import { headerOf } from "./jobs";
+import { jsonOf, readable } from "./json";
+
+export interface Task {
+  name: string;
+  id: string | null;
+  /** As in a call: `7, copy=true`. Null if only the serialized body has them. */
+  arguments: string | null;
+}
+
+/** Each argument is cut at this length, so that a large one does not hide those behind it. */
+const ARGUMENT_LENGTH = 200;
+const IMPORT_PATH = /^[\p{ID_Continue}]+(\.[\p{ID_Continue}]+)+$/u;
+const CALL_FIELDS = ["task", "args", "kwargs", "id"];
+
+/** Null for any other message. */
+export function taskOf(message: Message): Task | null {
+  const envelope = jsonOf(headerOf(message, "celery")) as { headers?: Record<string, unknown> } | null | undefined;
+  const { task, id, argsrepr, kwargsrepr } = envelope?.headers ?? {};
+  if (typeof task !== "string") return taskInValue(message, envelope !== undefined);
+
+  // Celery describes the arguments in its headers, so a pickled or compressed body need not be read.
+  const isDescribed = typeof argsrepr === "string" && typeof kwargsrepr === "string";
+  return { name: task, id: textOf(id), arguments: isDescribed ? argumentsOf(argsrepr, kwargsrepr) : null };
+}
+
+/** Django's tasks, and those of Celery's protocol 1, are JSON objects. */
+function taskInValue({ value }: Message, isCelery: boolean): Task | null {
+  if (typeof value !== "string" || !value.includes('"task"')) return null;
+  const fields = fieldsOf(value);
+  const name = textOf(jsonOf(fields?.get("task") ?? null));
+  if (fields === null || name === null) return null;
+
+  // An application's own JSON can have a field "task" too, and its other fields must not be hidden.
+  const isEnqueued = fields.has("enqueued_at") && fields.has("kwargs");
+  const isOnlyCall = [...fields.keys()].every((field) => CALL_FIELDS.includes(field));
+  const isDjango = IMPORT_PATH.test(name) && (isEnqueued || isOnlyCall);
+  if (!isDjango && !isCelery) return null;
+
+  return {
+    name,
+    id: textOf(jsonOf(fields.get("id") ?? null)),
+    arguments: readable(argumentsOf(fields.get("args") ?? "[]", fields.get("kwargs") ?? "{}")),
+  };
+}
+
+const textOf = (value: unknown) => (typeof value === "string" ? value : null);
+
+const shortened = (text: string) => (text.length > ARGUMENT_LENGTH ? `${text.slice(0, ARGUMENT_LENGTH)}…` : text);
+
+/** A text that is no list or mapping is kept as it is, such as Celery's `argsrepr="<hidden>"`. */
+function argumentsOf(args: string, kwargs: string): string {
+  const positional = itemsOf(args) ?? [args];
+  const fields = fieldsOf(kwargs);
+  const named = fields ? [...fields].map(([name, value]) => `${name}=${value}`) : [kwargs];
+  return [...positional, ...named].filter(Boolean).map(shortened).join(", ");
+}
+
+/** The text of each value of a JSON object or a Python dict, by its name. */
+function fieldsOf(text: string): Map<string, string> | null {
+  const items = itemsOf(text);
+  if (items === null) return null;
+  const fields = new Map<string, string>();
+  for (const item of items) {
+    const key = /^["']([^"']*)["']\s*:\s*/.exec(item);
+    if (key === null) return null;
+    fields.set(key[1]!, item.slice(key[0].length));
+  }
+  return fields;
+}
+
+/** The texts between the outermost commas of a collection in JSON or Python. Null if it is none, or is cut off. */
+function itemsOf(collection: string): string[] | null {
+  const text = collection.trim();
+  if (!/^[[({]/.test(text)) return null;
+  const items: string[] = [];
+  let start = 1;
+  let depth = 0;
+  let quote = "";
+  for (let at = 0; at < text.length; at += 1) {
+    const character = text[at]!;
+    if (quote !== "") {
+      if (character === "\\") at += 1;
+      if (character === quote) quote = "";
+      continue;
+    }
+    if (`"'`.includes(character)) quote = character;
+    if ("[({".includes(character)) depth += 1;
+    if ("])}".includes(character)) depth -= 1;
+    if (depth === 0 || (depth === 1 && character === ",")) {
+      items.push(text.slice(start, at).trim());
+      start = at + 1;
+    }
+    if (depth === 0) return start === text.length ? items.filter(Boolean) : null;
+  }
+  return null;
+}

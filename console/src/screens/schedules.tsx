@@ -1,0 +1,165 @@
+/** The schedules of all topics or of one, with the messages that they send. */
+
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { getSchedules, getUnattended, type Schedule } from "../api/schedules";
+import { duration, plural, timestamp } from "../logic/format";
+import { useResource } from "../resource";
+import { link } from "../router";
+import { none, who } from "../session";
+import { SearchBox } from "../ui/controls";
+import { Dialog } from "../ui/dialog";
+import { Grid, type Column } from "../ui/grid";
+import { Badge, Empty, Facts, Notice, Page, Problem, Waiting } from "../ui/page";
+import { Summary, summaryFacts } from "./queue/summary";
+import { Contents } from "./topic/message";
+
+const REFRESH_MS = 5000;
+const TOPICS_NAMED = 3;
+
+const keyOf = (row: Schedule) => `${row.topic}/${row.name}`;
+
+const tick = (time_ms: number | null) => (time_ms === null ? <span class="none">–</span> : timestamp(time_ms).replace(/\.\d+$/, ""));
+
+export function SchedulesScreen() {
+  return (
+    <Page title="Schedules">
+      <Schedules />
+    </Page>
+  );
+}
+
+export function Schedules({ topic }: { topic?: string }) {
+  const { data, error, reload } = useResource(topic ?? "", (signal) => getSchedules(signal, topic, true), REFRESH_MS);
+  if (error.value !== null) return <Problem error={error.value} onRetry={reload} />;
+  if (data.value === null) return <Waiting />;
+  if (data.value.length === 0) return <NoSchedules title={topic === undefined ? none("schedules") : "This topic has no schedules"} />;
+  return <ScheduleList rows={data.value} />;
+}
+
+function ScheduleList({ rows }: { rows: Schedule[] }) {
+  const topics = [...new Set(rows.map((row) => row.topic))];
+  const unattended = useResource(topics.join(), (signal) => getUnattended(topics, signal), REFRESH_MS).data.value ?? new Set<string>();
+  const search = useSignal("");
+  const openKey = useSignal<string | null>(null);
+
+  const wanted = search.value.trim().toLowerCase();
+  const found = rows.filter((row) => keyOf(row).toLowerCase().includes(wanted));
+  const held = rows.find((row) => row.problem !== null);
+  const open = rows.find((row) => keyOf(row) === openKey.value);
+  return (
+    <div class="schedules">
+      {held && (
+        <Notice tone="warn">
+          <p>
+            <b>{held.name}</b> is held up: {held.problem}
+          </p>
+        </Notice>
+      )}
+      {unattended.size > 0 && <Unattended topics={[...unattended]} />}
+      <div class="toolbar">
+        <SearchBox label="Search schedules" hint="Search by name or topic" value={search.value} onInput={(value) => (search.value = value)} />
+      </div>
+      {found.length > 0 ? (
+        <Grid
+          name="schedules"
+          label="Schedules"
+          columns={columnsOf(unattended)}
+          rows={found}
+          keyOf={keyOf}
+          onOpen={(row) => (openKey.value = keyOf(row))}
+          rowHeight={54}
+          narrowRowHeight={86}
+        />
+      ) : (
+        <Empty icon="search" title="No matching schedules.">
+          <p class="mono">{search}</p>
+        </Empty>
+      )}
+      <p class="field-note">Ticks are shown in your time zone, {Intl.DateTimeFormat().resolvedOptions().timeZone}.</p>
+      {open && <ScheduleDialog schedule={open} onClose={() => (openKey.value = null)} />}
+    </div>
+  );
+}
+
+function Unattended({ topics }: { topics: string[] }) {
+  const others = topics.length - TOPICS_NAMED;
+  return (
+    <Notice tone="warn">
+      <p>
+        No worker or consumer group is working on <b>{topics.slice(0, TOPICS_NAMED).join(", ")}</b>
+        {others > 0 && ` and ${plural(others, "more topic")}`}. Start a worker, or resume the queue if it is paused.
+        {who.value?.method && " Only the groups that you may see were checked."}
+      </p>
+    </Notice>
+  );
+}
+
+function columnsOf(unattended: ReadonlySet<string>): Column<Schedule>[] {
+  const name = (row: Schedule) => (
+    <>
+      <div class="two-lines">
+        <span class="name">{row.name}</span>
+        <span class="quiet">{row.topic}</span>
+      </div>
+      {row.problem !== null && <Badge tone="warn">problem</Badge>}
+      {row.problem === null && unattended.has(row.topic) && <Badge tone="warn">no worker</Badge>}
+    </>
+  );
+  const ticks = (row: Schedule) => (
+    <div class="two-lines">
+      <span>{tick(row.next_tick_ms)}</span>
+      {row.last_tick_ms !== null && <span class="quiet">last {tick(row.last_tick_ms)}</span>}
+    </div>
+  );
+  return [
+    { title: "Schedule", name: "name", cell: name },
+    { title: "Message", name: "message", cell: ({ message }) => (message ? <Summary message={message} /> : <span class="none">not shown</span>) },
+    { title: "When", name: "when", cell: (row) => <div class="two-lines">{timingOf(row)}</div> },
+    { title: "Next tick", name: "next", end: true, cell: ticks },
+  ];
+}
+
+function timingOf({ every_ms, cron, timezone }: Schedule) {
+  if (every_ms !== null) return <span>every {duration(every_ms)}</span>;
+  return (
+    <>
+      <span class="mono">{cron}</span> <span class="quiet">{timezone}</span>
+    </>
+  );
+}
+
+function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => void }) {
+  const { name, topic, message } = schedule;
+  const facts: [string, ComponentChildren][] = [
+    ["Topic", <a href={link("topics", topic)}>{topic}</a>],
+    ...(message ? summaryFacts(message) : []),
+    ["When", timingOf(schedule)],
+    ["Next tick", tick(schedule.next_tick_ms)],
+    ["Last tick", tick(schedule.last_tick_ms)],
+    ["Owner", schedule.owner.replace(/^User:/, "")],
+    ["Problem", schedule.problem],
+  ];
+  return (
+    <Dialog title={`Schedule ${name}`} look="wide" onClose={onClose}>
+      <div class="message job">
+        <Facts facts={facts.filter(([, value]) => value)} />
+        {message ? (
+          <Contents key={JSON.stringify(message)} record={message} fileName={`schedule-${name}`} />
+        ) : (
+          <Notice>The message is shown only to those who may read the topic.</Notice>
+        )}
+      </div>
+    </Dialog>
+  );
+}
+
+function NoSchedules({ title }: { title: string }) {
+  return (
+    <Empty icon="clock" title={title}>
+      <p>
+        A schedule sends a message at regular times. Create one with <span class="mono">logmq schedule set</span>.
+      </p>
+    </Empty>
+  );
+}

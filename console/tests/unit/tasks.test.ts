@@ -1,0 +1,30 @@
+import { expect, test } from "vitest";
+import { taskOf } from "../../src/logic/tasks";
+
+const ofValue = (value: string) => taskOf({ key: null, value, headers: [] });
+const ofCelery = (headers: unknown, value = "") => taskOf({ key: null, value, headers: [{ name: "celery", value: JSON.stringify({ headers }) }] });
+
+test("a Django task keeps its arguments as they were written", () => {
+  const value = String.raw`{"task":"shop.bill","args":[9007199254740993,NaN,"a\",]'"],"kwargs":{"to":["Garc\u00eda",1.0]},"id":"5f","enqueued_at":null}`;
+  expect(ofValue(value)).toEqual({ name: "shop.bill", id: "5f", arguments: String.raw`9007199254740993, NaN, "a\",]'", to=["García",1.0]` });
+  expect(ofValue('{"task": "shop.sweep"}')?.arguments).toBe("");
+});
+
+test.each(['{"task": "buy milk"}', '{"task": "a.b", "to": "me"}', '{"task": 1}', '{"task": "a.b"', '{"task": "a.b"} and more', '["task"]', 'a "task"'])(
+  "%s is not a task",
+  (value) => expect(ofValue(value)).toBeNull(),
+);
+
+test.each([
+  ["(7,)", "{}", "7"],
+  ["[1, (2, 3)]", "{'to': 'it\\'s, ok'}", "1, (2, 3), to='it\\'s, ok'"],
+  ["<hidden>", "{'a': 'cut...', ...}", "<hidden>, {'a': 'cut...', ...}"],
+  [undefined, undefined, null],
+])("Celery's arguments %s and %s", (argsrepr, kwargsrepr, expected) => {
+  expect(ofCelery({ task: "bill", argsrepr, kwargsrepr })?.arguments).toBe(expected);
+});
+
+test("without a name in Celery's headers, the value decides", () => {
+  expect([null, 7, { task: {} }].map((headers) => ofCelery(headers))).toEqual([null, null, null]);
+  expect(ofCelery({}, '{"task": "bill", "args": [7], "retries": 0}')).toMatchObject({ name: "bill", arguments: "7" });
+});

@@ -70,6 +70,8 @@ class JobWorker:
         self._has_ended = False
         self._is_interrupted = False
         self._is_prefetching = False
+        self._is_drained = False
+        """Whether the last take got fewer jobs than it asked for."""
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
         self._sending: asyncio.Task[None] | None = None
@@ -165,6 +167,8 @@ class JobWorker:
             self.state.failed(exchange, error)
             raise
         holds = self.state.answered(exchange, response)
+        if take is not None:
+            self._is_drained = len(holds) < take.count_max
         self._settle()
         return holds if response.taken else None
 
@@ -265,6 +269,8 @@ class JobWorker:
 
     def _prefetch_count(self) -> int:
         if self.state.stock or self.state.is_stopped or self._acknowledging.error is not None:
+            return 0
+        if self._polls and self._is_drained:  # the pending poll will get the next job
             return 0
         if self.capacity is not None:
             return self.capacity()

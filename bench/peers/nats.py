@@ -31,7 +31,7 @@ jetstream {{
 def _binary() -> str:
     found = shutil.which("nats-server")
     if found is None:
-        raise FileNotFoundError("nats-server is not installed: get 2.10 or newer from conda-forge or nats.io")
+        raise FileNotFoundError("nats-server is not installed: get 2.10 or newer from nats.io")
     return found
 
 

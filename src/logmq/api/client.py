@@ -196,8 +196,7 @@ class Topic(TopicHandle[T]):
         A compacted topic has an index for this; other topics are scanned from their end. Raises `UnknownTopic`.
         """
         raw_key = bytes_of(key, "key")
-        runner = self._runner()
-        return self._typed(runner.call(runner.session.admin.get(self.name, raw_key)))
+        return self._typed(self._runner().get(self.name, raw_key))
 
     def read(
         self, *, start: Position = "earliest", until: Position = "latest", partition: int | None = None

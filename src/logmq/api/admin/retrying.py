@@ -22,8 +22,10 @@ _HIDDEN = -2
 class RetryingCaller:
     """Sends the requests of one operation, one at a time. `action` completes the sentence "cannot ..."."""
 
-    def __init__(self, cluster: ClusterClient, action: str) -> None:
+    def __init__(self, cluster: ClusterClient, action: str, spent_s: float = 0.0) -> None:
+        """`spent_s` is how much of the timeout an attempt over another protocol has used up."""
         self._cluster = cluster
+        self._spent_s = spent_s
         self._retry = cluster.retry(action)
 
     @property
@@ -38,6 +40,7 @@ class RetryingCaller:
         """
         key = "" if request.method == "GET" else token_hex(16)
         self._retry.restart()
+        self._retry.began_s -= self._spent_s
         return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key))
 
     async def call_once(

@@ -63,11 +63,11 @@ class Admin:
         """Send one request that is safe to repeat, and return its response."""
         return await self.caller(action).call(request)
 
-    async def get(self, topic: str, key: bytes) -> Record[Any] | None:
+    async def get(self, topic: str, key: bytes, spent_s: float = 0.0) -> Record[Any] | None:
         """The newest message of a key, with bytes as its value; None if there is none or it is a tombstone."""
         is_simple = _SIMPLE_KEY.fullmatch(key) is not None
         text = (key if is_simple else urlsafe_b64encode(key) or b"=").decode()
-        caller = self.caller(f"look up a key in {topic}")
+        caller = RetryingCaller(self._cluster, f"look up a key in {topic}", spent_s)
         found = await newest_record(caller, topic, text, KeyQuery(base64=not is_simple))
         return None if found is None or found.value is None else record_of(topic, found)
 

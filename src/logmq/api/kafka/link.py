@@ -273,6 +273,10 @@ class Links:
         link = None if address is None else self._open.get(address)
         return link if link is not None and link.is_open and not link.is_stale else None
 
+    def any_open(self) -> KafkaLink | None:
+        """The same for whichever broker has such a connection."""
+        return next(filter(None, map(self.open, list(self._open))), None)
+
     async def to(self, address: Address, timeout_s: float) -> KafkaLink:
         """The connection to a broker. Raises: as `open_link`."""
         if (link := self.open(address)) is not None:

@@ -18,11 +18,13 @@ from importlib import import_module
 from typing import Any, Protocol, TypeVar
 
 from logmq.api.arguments.values import Outgoing
-from logmq.api.record import Receipt
+from logmq.api.reading.direct import NeedsHttp
+from logmq.api.record import Receipt, Record
 from logmq.api.sending.calls import DirectAttempt
 from logmq.api.session.process import close_with_child
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed, OutcomeUnknown
+from logmq.clock import monotonic
 from logmq.log_relay import relayed_logging
 from logmq.loops import new_loop
 from logmq.threads import gevent_monkey, refuse_eventlet, unpatched
@@ -142,6 +144,13 @@ class SessionThread:
             if attempt.is_in_doubt or attempt.awaited is not None:
                 raise OutcomeUnknown("the client was closed before the broker answered") from None
             raise
+
+    def get(self, topic: str, key: bytes) -> Record[Any] | None:
+        """The newest message of a key, looked up on this thread if possible."""
+        began_s = monotonic()
+        with suppress(NeedsHttp):
+            return self.session.direct_lookup.get(topic, key)
+        return self.call(self.session.admin.get(topic, key, spent_s=monotonic() - began_s))
 
     def call_soon(self, work: Callable[[], object]) -> None:
         """Let the loop run `work`, and do not wait. Raises: ClientClosed."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
+from logmq.api.reading.direct import DirectLookup
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record
@@ -51,6 +52,7 @@ class ClientSession:
         self._new_sender = partial(Sender, self._cluster, self._routes, self._opening)
         self._sender = self._new_sender()
         self._direct = DirectSender(self._cluster, self._sender)
+        self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
         self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
         self._buffers: set[SendBuffer] = set()

@@ -42,6 +42,8 @@ async def find_newest(
         return lookup.newest
     likely = dict.fromkeys(partition_of(key, topic.partition_count) for partition_of in PARTITIONERS.values())
     await lookup.search([TopicPartition(topic.name, each) for each in likely])
+    if len(likely) == topic.partition_count:
+        return lookup.newest
     try:
         await lookup.search([each for each in topic.partitions() if each.index not in likely])
     except LogMQError:

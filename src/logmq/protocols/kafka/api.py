@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from logmq.protocols.rights import Rights, needs
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS
+from logmq.wire.key_messages import LOOK_UP_KEY
 
 # The keys of the APIs that code outside the table treats specially.
 PRODUCE = 0
@@ -165,7 +166,11 @@ APIS: Mapping[int, Api] = {api.key: api for api in _TABLE}
 """By key."""
 
 OWN_APIS: Mapping[int, Api] = {
-    key: Api(key, name, 0, 0, 1, f"jobs.{name}_frame", needs("read group", "read topic"))
-    for key, name in ((TAKE_JOBS, "take_jobs"), (ACKNOWLEDGE_JOBS, "acknowledge_jobs"))
+    key: Api(key, name, 0, 0, 1, f"{module}.{name}_frame", rights)
+    for key, module, name, rights in (
+        (TAKE_JOBS, "jobs", "take_jobs", needs("read group", "read topic")),
+        (ACKNOWLEDGE_JOBS, "jobs", "acknowledge_jobs", needs("read group", "read topic")),
+        (LOOK_UP_KEY, "keys", "look_up_key", needs("read topic")),
+    )
 }
-"""LogMQ's own requests for the workers of its Python API, see `job_messages.py`. They are not advertised."""
+"""LogMQ's own requests for its Python API, see `job_messages.py` and `key_messages.py`. They are not advertised."""

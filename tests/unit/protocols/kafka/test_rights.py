@@ -9,6 +9,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from kio.schema.errors import ErrorCode
 from tests.unit.broker.groups.classic.scene import subscription
@@ -19,11 +20,14 @@ from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.config import Config
 from logmq.protocols.kafka.api import APIS
+from logmq.protocols.kafka.framing import Frame
+from logmq.protocols.kafka.handlers.keys import look_up_key_frame
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.protocols.rights import Right
 from logmq.records.records import BatchRecord, encode
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.wire.acl import ResourceType
+from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
 
 SECOND = timedelta(seconds=1)
 REFUSALS = {
@@ -403,3 +407,18 @@ async def test_a_waiting_fetch_gives_nothing_more_once_the_right_is_gone(client:
     (partition,) = response.responses[0].partitions
     assert partition.error_code is ErrorCode.topic_authorization_failed
     assert not partition.records
+
+
+async def test_a_key_lookup_needs_the_right_to_read(client: AdminSession) -> None:
+    async def is_declined() -> bool:
+        frame = Frame(LOOK_UP_KEY, 0, 1, "", msgspec.msgpack.encode(KeyRequest("orders", b"key")), 0)
+        response = await look_up_key_frame(frame, client.as_user("alice").context)
+        return msgspec.msgpack.decode(response[8:], type=KeyResponse).is_declined
+
+    creation = REQUESTS["create_topics"]
+    topic = {**creation["topics"][0], "configs": ({"name": "cleanup.policy", "value": "compact"},)}
+    await client.as_user("root").ask("create_topics", **{**creation, "topics": (topic,)})
+    await client.allow("allow alice DESCRIBE topic:orders")
+    assert await is_declined()
+    await client.allow("allow alice READ topic:orders")
+    assert not await is_declined()

@@ -1,0 +1,60 @@
+"""The first attempt at a blocking `get`, on the caller's own thread (kafka/direct_link.py). Others use HTTP."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.direct_link import DirectLinks
+from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.retry import full_attempt_s
+from logmq.api.record import Record
+from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+
+_ENCODER = msgspec.msgpack.Encoder()
+_DECODER = msgspec.msgpack.Decoder(KeyResponse)
+_NO_TIME = -1
+
+
+class NeedsHttp(Exception):
+    """The attempt was not possible, has failed, or was declined."""
+
+
+class DirectLookup:
+    """Looks up one key at a time, at any broker to which the client is connected. Thread-safe."""
+
+    def __init__(self, cluster: ClusterClient, links: DirectLinks) -> None:
+        self._cluster = cluster
+        self._links = links
+        self._timeout_s = full_attempt_s(cluster.timeout_s)
+        self._too_old: KafkaLink | None = None
+        """The connection to a broker that does not know the request."""
+
+    def get(self, topic: str, key: bytes) -> Record[Any] | None:
+        """The newest message of a key, as `Admin.get` returns it. Raises: NeedsHttp."""
+        response = self._ask(KeyRequest(topic, key))
+        if response is None or response.is_declined:
+            raise NeedsHttp
+        found = response.record
+        if found is None or found.value is None:
+            return None
+        time_ms = None if found.timestamp_ms == _NO_TIME else found.timestamp_ms
+        next_offset = found.offset + 1
+        return Record(topic, response.partition, found.offset, found.value, key, found.headers, time_ms, next_offset)
+
+    def _ask(self, request: KeyRequest) -> KeyResponse | None:
+        twin = self._cluster.links.any_open()
+        if twin is self._too_old or (link := self._links.acquire(twin)) is None:
+            return None
+        try:
+            return _DECODER.decode(link.exchange(LOOK_UP_KEY, 0, _ENCODER.encode(request), self._timeout_s))
+        except (CannotConnect, ConnectionLost):
+            self._links.rest()
+        except msgspec.DecodeError:
+            self._too_old = twin
+        finally:
+            self._links.release()
+        return None

@@ -1,0 +1,64 @@
+"""A blocking `get` makes its first attempt on the caller's thread, with the same result as over HTTP."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from tests.integration.python import direct_calls
+
+import logmq
+from logmq.protocols.kafka.api import OWN_APIS
+from logmq.testing import Broker
+from logmq.wire.key_messages import LOOK_UP_KEY
+
+handovers = direct_calls.handovers
+
+COMPACTED = {"cleanup.policy": "compact"}
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def prices(broker: Broker, name: str) -> Iterator[logmq.Topic[bytes]]:
+    with logmq.Client(broker.address) as log:
+        log.create_topic(name, 3, settings=COMPACTED)
+        topic = log.topic(name)
+        topic.send(b"old", key="tea")
+        topic.send(b"\xff new", key="tea", headers={"currency": "EUR", "note": None})
+        topic.send(b"", key=b"")
+        topic.send(None, key="deleted")
+        yield topic
+
+
+def test_the_result_is_the_same_as_over_http(
+    broker: Broker, prices: logmq.Topic[bytes], handovers: list[object]
+) -> None:
+    keys = ["tea", b"", "deleted", "missing"]
+    with logmq.Client(broker.address) as only_http:
+        expected = [only_http.topic(prices.name).get(key) for key in keys]
+
+    handovers.clear()
+    assert [prices.get(key) for key in keys] == expected
+    assert handovers == []
+    assert [record and record.value for record in expected] == [b"\xff new", b"", None, None]
+
+
+def test_errors_are_raised(broker: Broker, prices: logmq.Topic[bytes]) -> None:
+    broker.delete_topic(prices.name)
+    with pytest.raises(logmq.UnknownTopic):
+        prices.get("tea")
+
+
+def test_a_lost_connection_is_hidden(broker: Broker, prices: logmq.Topic[bytes]) -> None:
+    broker.cut_connections()
+    assert prices.get("tea").value == b"\xff new"
+
+
+def test_an_older_broker_is_asked_over_http(prices: logmq.Topic[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
+    assert [prices.get("tea").value for _ in range(2)] == [b"\xff new"] * 2

@@ -306,7 +306,7 @@ class AsyncQueue(Generic[T]):
         return await self._admin().change_all("cancel", states or ["ready", "delayed"])
 
     async def settings(self) -> QueueSettings:
-        """Return the group's settings, which apply to all its queues. The queue does not have to exist."""
+        """Return the group's settings, with this queue's own limits. The queue does not have to exist."""
         return await self._admin().settings()
 
     async def configure(self, **settings: Unpack[SettingChanges]) -> None:
@@ -316,6 +316,14 @@ class AsyncQueue(Generic[T]):
         default. Raises `TypeError` for an unknown name or a wrong type, and `InvalidSetting` for a value out of range.
         """
         await self._admin().configure(settings)
+
+    async def set_limits(self, *, rate_limit: float | None = None, max_in_progress: int | None = None) -> None:
+        """Limit this queue alone, across all workers. The queue does not have to exist.
+
+        `rate_limit` is how many jobs may start per second, and `max_in_progress` how many may run at once. Each call
+        replaces both; with `None`, the group's setting applies. Raises `InvalidSetting` for a value out of range.
+        """
+        await self._admin().set_limits(rate_limit, max_in_progress)
 
     async def delete(self) -> None:
         """Delete the queue, so that the group forgets which jobs it has done. The topic and the dead letters stay.

@@ -290,7 +290,7 @@ class Queue(Generic[T]):
         return self._call(lambda admin: admin.change_all("cancel", states or ["ready", "delayed"]))
 
     def settings(self) -> QueueSettings:
-        """Return the group's settings, which apply to all its queues. The queue does not have to exist."""
+        """Return the group's settings, with this queue's own limits. The queue does not have to exist."""
         return self._call(lambda admin: admin.settings())
 
     def configure(self, **settings: Unpack[SettingChanges]) -> None:
@@ -300,6 +300,14 @@ class Queue(Generic[T]):
         default. Raises `TypeError` for an unknown name or a wrong type, and `InvalidSetting` for a value out of range.
         """
         self._call(lambda admin: admin.configure(settings))
+
+    def set_limits(self, *, rate_limit: float | None = None, max_in_progress: int | None = None) -> None:
+        """Limit this queue alone, across all workers. The queue does not have to exist.
+
+        `rate_limit` is how many jobs may start per second, and `max_in_progress` how many may run at once. Each call
+        replaces both; with `None`, the group's setting applies. Raises `InvalidSetting` for a value out of range.
+        """
+        self._call(lambda admin: admin.set_limits(rate_limit, max_in_progress))
 
     def delete(self) -> None:
         """Delete the queue, so that the group forgets which jobs it has done. The topic and the dead letters stay.

@@ -1,0 +1,132 @@
+"""What programs and backends set up at start-up: limits of single queues, schedules, and the settings of topics."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from tests.integration.restored import restorable
+from tests.support.waiting import until
+
+import logmq
+from logmq.api.admin import restoring
+from logmq.celery.durable import DurableQueues
+from logmq.limits import GROUP_QUEUE_LIMITS_MAX
+from logmq.results.namespace import Namespace, Url
+from logmq.results.store import ResultStore
+from logmq.testing import Broker
+
+DAY_S = 86_400
+
+
+@pytest.fixture
+def local() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def namespace(local: Broker) -> Iterator[Namespace]:
+    namespace = Namespace(Url.parse(f"logmq://{local.address}/app"), 30)
+    with namespace.log:
+        yield namespace
+
+
+@pytest.fixture
+def wait_for_check(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Makes the checks frequent, and returns a function that waits for a whole one."""
+    ends = []
+    check = restoring.Restorer._check
+
+    async def counted(restorer: restoring.Restorer) -> None:
+        await check(restorer)
+        ends.append(None)
+
+    def wait() -> None:
+        ends.clear()
+        until(lambda: len(ends) >= 2)
+
+    monkeypatch.setattr(restoring, "CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(restoring.Restorer, "_check", counted)
+    return wait
+
+
+@pytest.mark.parametrize("limit", [{"rate_limit": 0.01}, {"max_in_progress": 1}], ids=["rate", "running"])
+def test_the_limit_of_one_queue_leaves_the_others_alone(local: Broker, limit: dict[str, float]) -> None:
+    """It survives a restart. Once it is removed, the queue has the group's limit again."""
+    emails = local.queue("g", "emails")
+    emails.configure(max_in_progress=3)
+    emails.set_limits(**limit)
+    for topic in ("emails", "other"):
+        local.topic(topic).send_many([b"x"] * 5)
+    local.restart()
+    assert {name: getattr(emails.settings(), name) for name in limit} == limit
+    with local.worker("g") as worker:
+        assert len(worker.take(5, timeout=0, topics=["emails"])) == 1
+        assert len(worker.take(5, timeout=0, topics=["other"])) == 3
+        emails.set_limits()
+        assert len(worker.take(5, timeout=0, topics=["emails"])) == 2
+
+
+def test_the_limits_of_queues_are_checked_and_bounded(local: Broker) -> None:
+    with pytest.raises(logmq.InvalidSetting, match=r"queue\.rate\.limit:t"):
+        local.queue("g", "t").set_limits(rate_limit=0)
+    for number in range(GROUP_QUEUE_LIMITS_MAX // 2):
+        local.queue("g", f"t{number}").set_limits(rate_limit=1, max_in_progress=1)
+    with pytest.raises(logmq.InvalidSetting, match="limits for single queues"):
+        local.queue("g", "t").set_limits(rate_limit=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_copy", [True, False], ids=["older copy", "empty"])
+def test_a_worker_restores_what_was_lost_but_not_what_was_deleted(
+    tmp_path: Path, wait_for_check: Callable[[], None], has_copy: bool
+) -> None:
+    with restorable(tmp_path) as broker, logmq.Client(broker.address) as log, log.worker("g"):
+        if has_copy:
+            broker.save()
+        topic = log.topic("t")
+        queue = log.queue("g", topic)
+        for name in ("kept", "deleted", "set-after-the-loss"):
+            topic.schedule(name, b"x", cron="@yearly")
+        queue.configure(max_attempts=3, key_order=True)
+        queue.set_limits(rate_limit=5)
+        with logmq.Client(broker.address) as operator:
+            operator.topic("t").delete_schedule("deleted")
+            operator.queue("g", "t").configure(max_attempts=4, key_order=None)
+        wait_for_check()
+
+        with broker.losing_data() as operator:
+            operator.topic("t").schedule("set-after-the-loss", b"x", every=DAY_S)
+        wait_for_check()
+        has_cron = {one.name: bool(one.cron) for one in topic.schedules()}
+        assert has_cron == {"kept": True, "set-after-the-loss": False}
+        settings = queue.settings()
+        assert (settings.rate_limit, settings.max_attempts, settings.key_order) == (5, 4, False)
+
+
+def test_a_queue_topic_that_a_send_created_gets_retention_and_keeps_its_jobs(
+    local: Broker, namespace: Namespace
+) -> None:
+    local.topic("app.queue.q").send(b"old")
+    local.move_time(10 * DAY_S)
+    namespace.shared(DurableQueues).declare("q")
+    local.move_time(DAY_S)
+    assert local.describe_topic("app.queue.q").settings["retention.ms"] == "1d"
+    assert [job.message.value for job in local.queue("app", "app.queue.q").list_jobs("ready")] == [b"old"]
+
+
+def test_an_operators_choice_stays_even_if_it_equals_the_default(local: Broker, namespace: Namespace) -> None:
+    local.create_topic("app.results", settings={"retention.ms": "none"})
+    namespace.shared(ResultStore).set(b"id", b"x", DAY_S)
+    settings = local.describe_topic("app.results").settings
+    assert (settings["retention.ms"], settings["cleanup.policy"]) == ("none", "compact,delete")
+
+
+def test_existing_results_get_a_retention_only_from_their_writer(local: Broker, namespace: Namespace) -> None:
+    local.topic("app.results").send(b"x", key="id")
+    results = namespace.shared(ResultStore)
+    assert results.describe().settings["retention.ms"] == "none"
+    results.set(b"other", b"x", 3 * DAY_S)
+    assert results.describe().settings["retention.ms"] == "3d"

@@ -2,9 +2,13 @@
 
 backend.py       `TaskBackend`: enqueues tasks and looks up their results
 options.py       its `OPTIONS`
+declared.py      the periodic tasks and limits among them
+lookup.py        finds a task by its name
 messages.py      the JSON of a task and of its result
 store.py         the topics that hold them
 attempt.py       one attempt at a task, in the worker
+environment.py   database connections, the event loop and logging in the worker
+reloading.py     restarts the worker when code changes
 management/      the command `logmq_worker`
 """
 

@@ -8,28 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import sys
 import threading
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, TypeVar, cast
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.conf import settings
-from django.db import close_old_connections, connections, reset_queries
-from django.tasks import Task, TaskContext
+from django.db import connections
+from django.tasks import TaskContext, task_backends
+from django.tasks.exceptions import InvalidTask
 from django.tasks.signals import task_finished, task_started
-from django.utils import timezone, translation
+from django.utils import timezone
 from django.utils.json import normalize_json
 from msgspec.structs import replace
 
 import logmq
+from logmq.api.jobs import sentry
 from logmq.api.jobs.reasons import TRACEBACK_TITLE, awaited_frames, reason_text, with_traceback
-from logmq.api.work.options import WorkOptions
 from logmq.api.work.threads import ThreadExecutor
 from logmq.django.backend import TaskBackend
+from logmq.django.environment import as_in_a_request, close_before_fork
+from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.log_relay import logger
 
@@ -42,22 +47,68 @@ _ERRORS_MAX = 10
 """A result keeps the ends of its last tracebacks only, so that it stays within the size limit of a message."""
 _CANCEL_CHECK_S = 0.1
 """How often the event loop of an async task checks whether to cancel it."""
+_DELAY_MIN_S = 1
+_DELAY_MAX_S = 60
+"""The range of the growing delay with which a task is offered again during a deployment."""
 
 
-def run_job(
-    backend: TaskBackend, queue_name: str, executor: ThreadExecutor, options: WorkOptions, job: logmq.Job[bytes]
-) -> None:
-    """Run the task in a job, unless it has already succeeded."""
+@dataclass
+class TaskRunner:
+    """Handles the jobs of one worker. Without `threads`, it can be passed to a child process."""
+
+    alias: str
+    queue_names: dict[str, str]
+    """By topic."""
+    worker_id: str
+    time_limit_s: float
+    threads: ThreadExecutor | None = None
+    """None if the tasks run in child processes, which are killed rather than given up."""
+
+    def run(self, job: logmq.Job[bytes]) -> None:
+        """Run the task in a job, unless it has already succeeded."""
+        backend = task_backends[self.alias]
+        try:
+            call = _call_of(job, self.queue_names[job.topic])
+        except ValueError as error:
+            _log.error("rejected job %s of topic %s, which is not a Django task: %s", job.id, job.topic, error)
+            job.reject(f"not a Django task: {error}")
+            return
+        earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
+        if earlier.status == "SUCCESSFUL":
+            return
+        with as_in_a_request():
+            if not _leave_to_other_workers(backend, job, call):
+                attempt = _Attempt(backend, self.threads, job, replace(earlier, call=call))
+                attempt.run(self.worker_id, self.time_limit_s)
+
+    def on_killed(self, job: logmq.Job[bytes], error: BaseException) -> None:
+        """In the parent, store that a task's process has crashed or was killed at the time limit."""
+        backend = task_backends[self.alias]
+        call = _call_of(job, self.queue_names[job.topic])
+        try:
+            result = backend._store.load(call.id)
+            # Unless it has started, the import of its module may be what crashed, and would crash the parent too.
+            if result is not None and result.status == "RUNNING":
+                _Attempt(backend, None, job, result).fail_in_parent(error)
+        finally:
+            close_before_fork()
+
+
+def _leave_to_other_workers(backend: TaskBackend, job: logmq.Job[bytes], call: Call) -> bool:
+    """Put a task off if this worker's code cannot run it, as during a deployment. Returns whether it did."""
+    wait_s = backend._options.deployment_wait_s
+    if call.waited_s is None or not 0 <= call.waited_s < wait_s:
+        return False
     try:
-        call = _call_of(job, queue_name)
-    except ValueError as error:
-        _log.error("rejected job %s of topic %s, which is not a Django task: %s", job.id, job.topic, error)
-        job.reject(f"not a Django task: {error}")
-        return
-    earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
-    if earlier.status != "SUCCESSFUL":
-        with _as_in_a_request():
-            _Attempt(backend, executor, job, replace(earlier, call=call)).run(options.plan.name, options.time_limit_s)
+        check_arguments(import_task(call.task), call)
+    except InvalidTask as error:
+        if not call.waited_s:
+            _log.warning("task %s waits up to %g s for a worker with other code: %s", call.id, wait_s, error)
+        delay_s = min(max(_DELAY_MIN_S, call.waited_s // 2), _DELAY_MAX_S)
+        later = replace(call, waited_s=call.waited_s + delay_s)
+        _despite_outages(partial(backend._store.send_again, later, job, delay_s))
+        return True
+    return False
 
 
 def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
@@ -70,19 +121,6 @@ def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
     return call
 
 
-@contextmanager
-def _as_in_a_request() -> Iterator[None]:
-    """Reset what an earlier task has left on this thread, and close broken or expired database connections."""
-    translation.deactivate()
-    timezone.deactivate()
-    reset_queries()
-    close_old_connections()
-    try:
-        yield
-    finally:
-        close_old_connections()
-
-
 def _despite_outages(call: Callable[[], T]) -> T:
     """Repeat a call until the broker answers. Giving up would lose the result, and run the task again."""
     while True:
@@ -93,12 +131,16 @@ def _despite_outages(call: Callable[[], T]) -> T:
 class _Attempt:
     """Ends either on the task's thread, or on another one when the worker's time limit is reached."""
 
-    def __init__(self, backend: TaskBackend, executor: ThreadExecutor, job: logmq.Job[bytes], result: Result) -> None:
+    def __init__(
+        self, backend: TaskBackend, executor: ThreadExecutor | None, job: logmq.Job[bytes], result: Result
+    ) -> None:
         self._backend = backend
         self._executor = executor
         self._job = job
         self._result = result
-        self._task: Task | None = None
+        self._task = backend._task_of(result.call)
+        self._attempts_max = min(backend._options.attempts_of(result.call.task), job.max_attempts)
+        self._waits_out_outages = True
         self._async_call: asyncio.Task[Any] | None = None
         self._is_over = False
         self._ending = threading.Lock()
@@ -107,7 +149,7 @@ class _Attempt:
     def run(self, worker_id: str, time_limit_s: float) -> None:
         try:
             self._start(worker_id)
-            if time_limit_s != inf:
+            if self._executor is not None and time_limit_s != inf:
                 self._executor.on_timeout(self._job, partial(self._time_out, time_limit_s))
             value = self._call()
         except KeyboardInterrupt:
@@ -119,6 +161,18 @@ class _Attempt:
             if self._may_end():
                 self._succeed(value)
 
+    def fail_in_parent(self, error: BaseException) -> None:
+        self._waits_out_outages = False  # the other children need their parent
+        if not isinstance(error, TimeoutError):  # a crash need not be the task's fault
+            self._attempts_max = self._job.max_attempts
+        try:
+            raise error
+        except BaseException:
+            self._fail_with(error)
+
+    def _is_given_up(self) -> bool:
+        return self._executor is not None and self._executor.has_given_up(self._job)
+
     def _start(self, worker_id: str) -> None:
         now = timezone.now()
         result = self._result
@@ -127,13 +181,12 @@ class _Attempt:
         result.last_attempted_at = now
         result.finished_at = None
         result.worker_ids.append(worker_id)
-        self._task = self._backend._task_of(result.call)
+        result.job_id = self._job.id
         self._save(result)
         if result.call.run_after is not None:
             _despite_outages(partial(self._backend._store.forget_deferred, result.call.id))
 
     def _call(self) -> Any:
-        assert self._task is not None
         task_result = self._backend._task_result(self._result, self._task)
         task_started.send(type(self._backend), task_result=task_result)
         context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
@@ -144,14 +197,16 @@ class _Attempt:
         return normalize_json(self._task.call(*args, **kwargs))
 
     async def _call_async(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Cancel the call at the time limit, or when its job is released: its event loop would delay the exit."""
+        """Cancel the call at the time limit, or when its job is released."""
 
         def cancel_if_over() -> None:
-            if self._is_over or self._executor.has_given_up(self._job):
+            if self._is_over or self._is_given_up():
                 task.cancel()
-            else:
+            elif not task.done():
                 task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
 
+        if self._is_over:  # another task has blocked the event loop for all of this one's time
+            raise asyncio.CancelledError
         task = self._async_call = cast("asyncio.Task[Any]", asyncio.current_task())
         task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
         return await call()
@@ -181,11 +236,11 @@ class _Attempt:
 
     def _fail(self, failure: Failure, reason: str) -> None:
         """Call this while the exception is being handled: Django logs it from its signal."""
-        if self._executor.has_given_up(self._job):
+        if self._is_given_up():
             return
         job = self._job
         result = self._result
-        is_last = job.attempt >= min(self._backend._options.attempts_max, job.max_attempts)
+        is_last = job.attempt >= self._attempts_max
         result.errors = [*result.errors, failure][-_ERRORS_MAX:]
         if is_last:
             result.status = "FAILED"
@@ -198,6 +253,7 @@ class _Attempt:
             self._save(replace(result, call=replace(result.call, args=[], kwargs={})))
         if is_last:
             job.reject(reason, wait=False)
+            sentry.capture(cast("BaseException", sys.exception()))
             self._announce(result)
         else:
             job.retry(reason=reason, wait=False)
@@ -224,11 +280,11 @@ class _Attempt:
             connections.close_all()  # those that receivers have opened on this thread
 
     def _save(self, result: Result) -> None:
-        _despite_outages(partial(self._backend._store.save, result))
+        if self._waits_out_outages:
+            _despite_outages(partial(self._backend._store.save, result))
+        else:
+            self._backend._store.save(result)
 
     def _announce(self, result: Result) -> None:
         """An error in a receiver is only logged, since the task has its outcome."""
-        if self._task is None:
-            _log.error("task %s cannot be started", result.call.id, exc_info=True)
-        else:
-            task_finished.send_robust(type(self._backend), task_result=self._backend._task_result(result, self._task))
+        task_finished.send_robust(type(self._backend), task_result=self._backend._task_result(result, self._task))

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Any
 from uuid import uuid4
 
-from django.tasks import Task, TaskResult, TaskResultStatus
+from django.core import checks
+from django.tasks import DEFAULT_TASK_QUEUE_NAME, Task, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django.utils.json import normalize_json
-from django.utils.module_loading import import_string
+from msgspec.structs import replace
 
-from logmq.django.messages import Call, Result
+from logmq.django.declared import Declarations
+from logmq.django.lookup import check_arguments, import_task, placeholder
+from logmq.django.messages import Call, Failure, Result
 from logmq.django.options import Options
 from logmq.django.store import TaskStore
 from logmq.limits import JOB_DELAY_MAX_MS
@@ -38,13 +42,25 @@ class TaskBackend(BaseTaskBackend):
     supports_get_result = True
     supports_priority = True
 
-    def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
-        super().__init__(alias, params)
+    @cached_property
+    def _options(self) -> Options:
+        """Parsed on first use, since `check` needs a backend in order to report a mistake."""
         try:
-            self._options = Options.parse(self.options)
+            return Options.parse(self.options)
         except (TypeError, ValueError) as error:
-            raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
-        self._store = TaskStore(self._options)
+            raise InvalidTaskBackend(f"TASKS[{self.alias!r}]: {error}") from None
+
+    @cached_property
+    def _store(self) -> TaskStore:
+        return TaskStore(self._options)
+
+    def check(self, **_: Any) -> list[checks.Error]:
+        """Return the mistakes in `OPTIONS`, for `manage.py check`. This does not connect to the broker."""
+        try:
+            problems = Declarations(self).problems
+        except InvalidTaskBackend as error:
+            problems = [str(error)]
+        return [checks.Error(problem, id="logmq.E001") for problem in problems]
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
         """Send a task to its queue, and return its result once both are durable.
@@ -55,7 +71,7 @@ class TaskBackend(BaseTaskBackend):
         self.validate_task(task)
         if task.run_after is not None and (task.run_after.timestamp() - time.time()) * 1000 > JOB_DELAY_MAX_MS:
             raise InvalidTask(f"run_after must be within 100 years, not {task.run_after}")
-        _import_task(task.module_path)  # as the worker will
+        import_task(task.module_path)  # as the worker will
         call = Call(
             task.module_path,
             normalize_json(args),
@@ -66,6 +82,10 @@ class TaskBackend(BaseTaskBackend):
             task.run_after,
             timezone.now(),
         )
+        try:
+            check_arguments(task, call)
+        except InvalidTask:
+            call.waited_s = None  # a mistake in the call, for which no deployment is to blame
         self._store.enqueue(call)
         task_result = self._task_result(Result(call), task)
         task_enqueued.send(type(self), task_result=task_result)
@@ -74,14 +94,43 @@ class TaskBackend(BaseTaskBackend):
     def get_result(self, result_id: str) -> TaskResult:
         """Return the current result of a task. Raises `TaskResultDoesNotExist` if it is unknown or has expired."""
         id = str(result_id)
-        if not 0 < len(id) <= _ID_SIZE_MAX or (result := self._store.load(id)) is None:
+        is_valid = 0 < len(id) <= _ID_SIZE_MAX and not id.startswith(("job:", "moved:"))
+        if not is_valid or (result := self._store.load(id)) is None:
             raise TaskResultDoesNotExist(result_id)
+        if not result.is_finished:
+            result = self._with_state_of_job(result)
         return self._task_result(result, self._task_of(result.call))
 
+    def _with_state_of_job(self, result: Result) -> Result:
+        """Add what no worker was there to store. It is not stored now either, as a dead job may be retried."""
+        job = self._store.job_of(result)
+        if job is None or job.state == "running":
+            return result
+        if job.state in {"ready", "delayed"}:
+            return replace(result, status="READY")
+
+        result = self._store.load(result.call.id) or result  # a worker may have finished it meanwhile
+        if result.is_finished:
+            return result
+        if job.state == "dead":
+            failure = Failure("builtins.RuntimeError", f"RuntimeError: the job is a dead letter: {job.error}\n")
+        else:
+            failure = Failure("concurrent.futures.CancelledError", "CancelledError: the job was cancelled or deleted\n")
+        last_seen_at = result.last_attempted_at or result.call.enqueued_at
+        return replace(result, status="FAILED", finished_at=last_seen_at, errors=[*result.errors, failure])
+
     def _task_of(self, call: Call) -> Task:
-        """The task as it was enqueued. Raises: InvalidTask."""
-        options = {"priority": call.priority, "queue_name": call.queue_name, "run_after": call.run_after}
-        return _import_task(call.task).using(backend=self.alias, **options)
+        """The task as it was enqueued, as far as this process knows the task and its queue."""
+        queue_name = call.queue_name or DEFAULT_TASK_QUEUE_NAME
+        if self.queues and queue_name not in self.queues:
+            queue_name = min(self.queues)
+        try:
+            task = import_task(call.task)
+            return task.using(
+                backend=self.alias, priority=call.priority, queue_name=queue_name, run_after=call.run_after
+            )
+        except InvalidTask as error:
+            return placeholder(call.task, self.alias, queue_name, error)
 
     def _task_result(self, result: Result, task: Task) -> TaskResult:
         task_result = TaskResult(
@@ -103,14 +152,3 @@ class TaskBackend(BaseTaskBackend):
         )
         object.__setattr__(task_result, "_return_value", result.return_value)  # it is frozen, and has no such argument
         return task_result
-
-
-def _import_task(path: str) -> Task:
-    """Only a task is accepted, so that a job cannot name any other function. Raises: InvalidTask."""
-    try:
-        task = import_string(path)
-    except ImportError as error:
-        raise InvalidTask(f"cannot import the task {path}: {error}") from error
-    if not isinstance(task, Task):
-        raise InvalidTask(f"{path} is not a task; use @task as its outermost decorator")
-    return task

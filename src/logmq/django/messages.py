@@ -30,6 +30,8 @@ class Call(Struct):
     priority: int | None = None
     run_after: datetime | None = None
     enqueued_at: datetime | None = None
+    waited_s: float | None = 0
+    """For how long it has been put off by workers whose code does not fit it. None if its sender's did not either."""
 
 
 class Failure(Struct):
@@ -40,7 +42,7 @@ class Failure(Struct):
 
 
 class Result(Struct):
-    """What is known about a call. The fields are those of Django's `TaskResult`."""
+    """What is known about a call. Most fields are those of Django's `TaskResult`."""
 
     call: Call
     status: Literal["READY", "RUNNING", "FAILED", "SUCCESSFUL"] = "READY"
@@ -50,6 +52,13 @@ class Result(Struct):
     errors: list[Failure] = []
     worker_ids: list[str] = []
     return_value: Any = None
+    job_id: str | None = None
+    """The job of the latest attempt."""
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether it has succeeded, or failed for good."""
+        return self.status in {"FAILED", "SUCCESSFUL"}
 
 
 def encode(message: Call | Result) -> bytes:

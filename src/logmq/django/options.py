@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
 from logmq.api.arguments.settings import check_timeout
 from logmq.arguments import check_count, check_seconds, checked
+from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.results.namespace import TIMEOUT_S, Url
 
-_DEFAULTS = {"URL": "logmq://", "TIMEOUT": TIMEOUT_S, "MAX_ATTEMPTS": 1, "RESULT_EXPIRES": timedelta(days=7)}
+_DEFAULTS = {
+    "URL": "logmq://",
+    "TIMEOUT": TIMEOUT_S,
+    "MAX_ATTEMPTS": 1,
+    "RESULT_EXPIRES": timedelta(days=7),
+    "DEPLOYMENT_WAIT": timedelta(hours=1),
+    "PERIODIC": {},
+    "LIMITS": {},
+}
 _NAMESPACE = "django"
+OTHER_TASKS = "*"
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,15 +32,18 @@ class Options:
 
     url: Url
     timeout_s: float
-    attempts_max: int
+    attempts_max: Mapping[str, int]
+    """By the path of a task, or `OTHER_TASKS`."""
     result_lifetime_s: float
+    deployment_wait_s: float
+    periodic: Mapping[str, Any]
+    limits: Mapping[str, Any]
+    """`declared.py` checks the entries of these two."""
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Options:
         """Check the options, and add the defaults. Raises: TypeError, ValueError."""
-        for name in checked(given, Mapping, "OPTIONS"):
-            if name not in _DEFAULTS:
-                raise ValueError(f"unknown option {name!r}; the options are {', '.join(_DEFAULTS)}")
+        check_names(given, _DEFAULTS, "OPTIONS")
         options: dict[str, Any] = {**_DEFAULTS, **given}
         url, expires = Url.parse(checked(options["URL"], str, "URL")), options["RESULT_EXPIRES"]
         lifetime_s = math.inf if expires is None else check_seconds(expires, "RESULT_EXPIRES")
@@ -39,6 +52,28 @@ class Options:
         return cls(
             url if url.path.strip("/") else url._replace(path=f"/{_NAMESPACE}"),
             check_timeout(options["TIMEOUT"]),
-            check_count(options["MAX_ATTEMPTS"], "MAX_ATTEMPTS", 1),
+            _parse_attempts(options["MAX_ATTEMPTS"]),
             lifetime_s,
+            check_seconds(options["DEPLOYMENT_WAIT"], "DEPLOYMENT_WAIT"),
+            checked(options["PERIODIC"], Mapping, "PERIODIC"),
+            checked(options["LIMITS"], Mapping, "LIMITS"),
         )
+
+    def attempts_of(self, task: str) -> int:
+        """How often the task with this path may run."""
+        return self.attempts_max.get(task, self.attempts_max[OTHER_TASKS])
+
+
+def check_names(given: Mapping[str, Any], known: Collection[str], what: str) -> None:
+    """Check that a dictionary has only known keys. Raises: TypeError, ValueError."""
+    for name in checked(given, Mapping, what):
+        if name not in known:
+            raise ValueError(f"unknown option {name!r}; the options are {', '.join(known)}")
+
+
+def _parse_attempts(given: object) -> dict[str, int]:
+    by_task = given if isinstance(given, Mapping) else {OTHER_TASKS: given}
+    attempts = {OTHER_TASKS: 1}
+    for task, count in by_task.items():
+        attempts[task] = min(check_count(count, "MAX_ATTEMPTS", 1), JOB_ATTEMPTS_MAX)
+    return attempts

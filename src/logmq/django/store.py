@@ -3,22 +3,29 @@
     django.queue.<queue>    the jobs of a queue, which the group `django` works on
     django.results          results by id
     django.deferred         the results of tasks that wait for their `run_after`
+    django.declared         which queues have limits from the settings
 
 Retention applies to a whole topic, so one task for next year would otherwise keep all results for a year.
+
+No worker sees a job that is cancelled, or whose last lock expires. So a reader asks the queue about an unfinished task,
+for which it needs the id of the job. That is known only after the send, when a worker may already be writing the
+result. It therefore has keys of its own: `job:<id>`, and `moved:<id>` once the task has been sent again.
 """
 
 from __future__ import annotations
 
 import math
 import time
+from contextlib import suppress
 
 import logmq
 from logmq.django.messages import Call, Result, decode, encode
 from logmq.django.options import Options
+from logmq.records.job_headers import DEDUP_ID, DELAY, DUE
 from logmq.results.namespace import QUEUE_TOPIC_SETTINGS, Namespace
-from logmq.results.store import ResultStore
+from logmq.results.store import DEFERRED, RESULTS, ResultStore
+from logmq.wire.jobs import JobId
 
-_DEFERRED = "deferred"
 _DAY_S = 86_400
 
 
@@ -31,7 +38,7 @@ class _Queues:
         namespace.on_loss.append(self._create_again)
 
     def topic(self, name: str) -> logmq.Topic[bytes]:
-        if name not in self._created:
+        if name not in self._created or self._namespace.is_check_due(f"queue.{name}"):
             self._create(name)
             self._created.add(name)
         return self._namespace.topic("queue", name)
@@ -61,17 +68,52 @@ class TaskStore:
         """The topic of a queue. Both are created if they are missing."""
         return self.namespace.shared(_Queues).topic(name)
 
+    def queue(self, name: str) -> logmq.Queue[bytes]:
+        """The work queue behind one of Django's. It need not exist."""
+        namespace = self.namespace
+        return namespace.log.queue(namespace.name, namespace.topic("queue", name))
+
     def enqueue(self, call: Call) -> None:
         """Store a call as ready, and then send its job. In the other order, that could overwrite a worker's result."""
         assert call.queue_name is not None
         topic = self.queue_topic(call.queue_name)
-        if call.run_after is None:
-            self.save(Result(call))
-        else:
+        lifetime_s = self._options.result_lifetime_s
+        if call.run_after is not None:
             wait_days = math.ceil(max(0, call.run_after.timestamp() - time.time()) / _DAY_S)  # retention seldom grows
-            lifetime_s = self._options.result_lifetime_s + wait_days * _DAY_S
-            self._results.set(_key(call.id), encode(Result(call)), lifetime_s, _DEFERRED)
-        topic.send(encode(call), due=call.run_after, priority=call.priority)
+            lifetime_s += wait_days * _DAY_S
+
+        self._results.set(_key(call.id), encode(Result(call)), lifetime_s, _first_kind(call))
+        receipt = topic.send(encode(call), due=call.run_after, priority=call.priority)
+        with suppress(logmq.LogMQError):  # the task will run, so the caller must not think otherwise
+            self._results.set(_key(f"job:{call.id}"), _job_id(receipt), lifetime_s, _first_kind(call))
+
+    def send_again(self, call: Call, job: logmq.Job[bytes], delay_s: float) -> None:
+        """Send a job that replaces `job`. Unlike a retry, this uses up no attempt."""
+        assert call.queue_name is not None
+        headers = [(name, value) for name, value in job.raw_headers if name not in {DUE, DELAY, DEDUP_ID}]
+        receipt = self.queue_topic(call.queue_name).send(encode(call), key=job.raw_key, headers=headers, delay=delay_s)
+        self._results.set(_key(f"moved:{call.id}"), _job_id(receipt), self._options.result_lifetime_s)
+
+    def job_of(self, result: Result) -> logmq.JobInfo[bytes] | None:
+        """The newest job of a call, if that can be found out."""
+        call = result.call
+        job_id = result.job_id or self._text(f"job:{call.id}", _first_kind(call))
+        if job_id is None or call.queue_name is None:
+            return None
+        queue = self.queue(call.queue_name)
+        try:
+            job = queue.job(job_id)
+            while job.state == "finished" and (moved := self._text(f"moved:{call.id}", RESULTS)) and moved != job.id:
+                job = queue.job(moved)
+        except (logmq.UnknownTopic, logmq.UnknownJob):  # it was deleted with its topic
+            return logmq.JobInfo(job_id, "finished", 0, None, None, None, None)
+        except (logmq.UnknownQueue, logmq.NotAuthorized):
+            return None
+        return job
+
+    def _text(self, key: str, kind: str) -> str | None:
+        record = self._results.get(_key(key), kind)
+        return None if record is None else record.value.decode()
 
     def save(self, result: Result) -> None:
         """Store a result durably."""
@@ -79,13 +121,14 @@ class TaskStore:
 
     def forget_deferred(self, id: str) -> None:
         """Remove the first result of a task with `run_after`, which must not reappear when a later one expires."""
-        self._results.set(_key(id), None, self._options.result_lifetime_s, _DEFERRED)
+        for key in (id, f"job:{id}"):
+            self._results.set(_key(key), None, self._options.result_lifetime_s, DEFERRED)
 
     def load(self, id: str) -> Result | None:
         """The newest result of a call, unless it has expired."""
         key, results = _key(id), self._results
         # The last lookup finds a task that has started between the first two.
-        record = results.get(key) or results.get(key, _DEFERRED) or results.get(key)
+        record = results.get(key) or results.get(key, DEFERRED) or results.get(key)
         return None if record is None else decode(record.value, Result)
 
     @property
@@ -95,3 +138,12 @@ class TaskStore:
 
 def _key(id: str) -> bytes:
     return id.encode(errors="backslashreplace")
+
+
+def _first_kind(call: Call) -> str:
+    """The topic that has a call's result until it starts."""
+    return RESULTS if call.run_after is None else DEFERRED
+
+
+def _job_id(receipt: logmq.Receipt) -> bytes:
+    return str(JobId(receipt.partition, receipt.offset)).encode()

@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 from tests.support.ports import refusing_address
 
 ROOT = Path(__file__).parents[3]
+PROJECT = Path(__file__).with_name("project")
 
 pytestmark = [] if HAS_DJANGO_6 else pytest.mark.needs("django-6")
 
@@ -25,10 +27,10 @@ def python() -> str:
     return str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 
 
-def run_django_tests(python: str, project: Path, label: str, directory: Path) -> int:
+def run_django_tests(python: str, project: Path, arguments: str, directory: Path) -> int:
     """Run a project's tests, which must pass, in `directory`. Returns their number."""
     variables = {"PYTHONPATH": f"{ROOT / 'src'}{os.pathsep}{project}", "DJANGO_SETTINGS_MODULE": "settings"}
-    command = [python, "-m", "django", "test", "--noinput", label]
+    command = [python, "-m", "django", "test", "--noinput", *arguments.split()]
     done = subprocess.run(command, cwd=directory, env=environment(variables), capture_output=True, check=False)
     output = done.stderr.decode()
     assert done.returncode == 0, output
@@ -36,9 +38,15 @@ def run_django_tests(python: str, project: Path, label: str, directory: Path) ->
 
 
 def test_the_backend_and_its_worker(python: str, tmp_path: Path) -> None:
-    project = Path(__file__).with_name("project")
-    count = len(re.findall(r"def test_", (project / "cases.py").read_text()))
-    assert run_django_tests(python, project, "cases", tmp_path) == count
+    assert run_django_tests(python, PROJECT, "cases --exclude-tag=slow", tmp_path) > 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(180)
+def test_the_worker_as_a_process(python: str, tmp_path: Path) -> None:
+    for package in ("sentry_sdk", "urllib3"):  # Django's environment lacks these, and they are pure Python
+        (tmp_path / package).symlink_to(Path(find_spec(package).origin).parent)
+    assert run_django_tests(python, PROJECT, "cases --tag=slow", tmp_path) > 0
 
 
 def test_the_project_in_the_manual(python: str, tmp_path: Path) -> None:

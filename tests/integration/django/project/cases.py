@@ -8,17 +8,20 @@ import subprocess
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from contextlib import contextmanager
 from datetime import timedelta
+from pathlib import Path
 from unittest import mock
 
 import jobs
 from asgiref.sync import sync_to_async
 from django.core.management import CommandError, call_command
+from django.db import connections
 from django.tasks import TaskResultStatus, default_task_backend, task_backends
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist, TaskResultMismatch
 from django.tasks.signals import task_enqueued, task_finished, task_started
-from django.test import SimpleTestCase, TransactionTestCase
+from django.test import SimpleTestCase, TransactionTestCase, tag
 from django.utils import timezone
 
 import logmq.testing
@@ -26,6 +29,13 @@ from logmq.django.attempt import _Attempt
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
+MANAGE = """
+from django.core.management import execute_from_command_line
+
+if __name__ == "__main__":
+    {}
+    execute_from_command_line()
+"""
 
 
 def work(*flags):
@@ -183,6 +193,7 @@ class Tasks(WithBroker, SimpleTestCase):
             self.assertTrue(issubclass(result.errors[0].exception_class, expected[how]), result.errors)
 
     def test_a_job_cannot_call_anything_but_a_task(self):
+        self.configure(DEPLOYMENT_WAIT=0)
         topic = self.broker.topic(f"{self.name}.queue.default")
         topic.send_many([b'{"task": "jobs.not_a_task"}', b'{"task": "gone.task"}', b'{"args": 1}', b"\xff"])
         work()
@@ -227,7 +238,6 @@ class Tasks(WithBroker, SimpleTestCase):
         return task.get_result(result.id)
 
     def test_a_released_async_task_is_cancelled(self):
-        """Otherwise its event loop would keep the process from exiting."""
         result = self.release(jobs.hang)
         self.assertEqual((jobs.seen, result.errors, self.queue.info().ready), (["waiting", "cancelled"], [], 1))
 
@@ -283,9 +293,203 @@ class Tasks(WithBroker, SimpleTestCase):
             self.configure(**{name: value})
             self.assertRaisesMessage(InvalidTaskBackend, name, jobs.echo.enqueue)
 
+    def test_check_reports_bad_options(self):
+        for part, options in {
+            "unknown option 'url'": {"url": ""},
+            "cannot import the task jobs.typo": {"MAX_ATTEMPTS": {"jobs.typo": 2}},
+            "unknown queue": {"LIMITS": {"typo": {}}},
+            "rate_limit is 0": {"LIMITS": {"default": {"rate_limit": 0}}},
+            "either 'cron' or 'every'": {"PERIODIC": {"jobs.echo": {}}},
+            "61 * * * *": {"PERIODIC": {"jobs.echo": {"cron": "61 * * * *"}}},
+            "'number'": {"PERIODIC": {"jobs.double": {"every": 5}}},
+        }.items():
+            self.configure(**options)
+            self.assertRaisesMessage(CommandError, part, call_command, "check")
+            self.assertRaisesMessage(CommandError, part, work)
+
+    def test_async_tasks_share_an_event_loop_that_stays_open(self):
+        for _ in range(2):
+            finished(jobs.note_loop.enqueue(), "--concurrency=2")
+        self.assertIs(jobs.seen[0], jobs.seen[1])
+        self.assertTrue(jobs.seen[0].is_running())
+
+    def test_attempts_for_a_single_task_can_exceed_the_groups_default(self):
+        self.configure(MAX_ATTEMPTS={"jobs.succeed_in": 12})
+        self.queue.configure(backoff=0)
+        self.assertEqual(finished(jobs.succeed_in.enqueue(12)).status, "SUCCESSFUL")
+        self.assertEqual(finished(jobs.misbehave.enqueue("exit")).attempts, 1)
+
+    def test_a_cancelled_task_has_failed(self):
+        for task in (jobs.echo, jobs.echo.using(run_after=timezone.now() + DAY)):
+            result = task.enqueue()
+            self.queue.cancel_all()
+            result.refresh()
+            self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", CancelledError))
+
+    def test_a_task_whose_workers_died_has_failed_until_it_is_retried(self):
+        result = self.release(jobs.fail_after_gate)
+        self.assertEqual(result.status, "READY")
+        self.queue.configure(max_attempts=1)
+        with self.broker.worker(self.name) as worker:
+            held = worker.take(topics=[self.queue.topic])
+            self.broker.expire_locks()
+        result.refresh()
+        self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", RuntimeError))
+        self.queue.retry(*held)
+        result.refresh()
+        self.assertEqual(result.status, "READY")
+
+    def test_topics_that_already_exist_get_their_settings(self):
+        self.broker.topic(self.queue.topic, type=dict).schedule("early", {"task": "jobs.echo"}, every=DAY)
+        self.broker.create_topic(f"{self.name}.results")
+        finished(jobs.echo.enqueue())
+        self.assertEqual(self.broker.describe_topic(self.queue.topic).settings["retention.ms"], "1d")
+        results = self.broker.describe_topic(f"{self.name}.results").settings
+        self.assertEqual((results["retention.ms"], results["cleanup.policy"]), ("7d", "compact,delete"))
+
+
+class Deployments(WithBroker, SimpleTestCase):
+    def work_for_minutes(self, count):
+        for _ in range(count):
+            work()
+            self.broker.move_time(60)
+
+    def test_a_new_task_waits_for_a_new_worker_without_using_up_attempts(self):
+        self.queue.configure(max_attempts=1)
+        result = jobs.urgent.enqueue()
+        with mock.patch.dict(vars(jobs)):
+            del jobs.urgent
+            self.work_for_minutes(3)
+            found = default_task_backend.get_result(result.id)
+            self.assertEqual((found.status, found.task.module_path), ("READY", "jobs.urgent"))
+        self.assertEqual(self.queue.list_jobs("ready")[0].message.headers["logmq-job-priority"], "7")
+        self.assertEqual((finished(result).status, result.attempts, result.errors), ("SUCCESSFUL", 1, []))
+
+    def test_a_task_with_a_new_argument_waits_too(self):
+        result = jobs.echo.enqueue(1, new=True)
+        with mock.patch.object(jobs, "echo", jobs.double):
+            self.work_for_minutes(1)
+        self.assertEqual(finished(result).return_value, [[1], {"new": True}])
+
+    def test_a_call_that_was_wrong_for_its_sender_fails_at_once(self):
+        self.assertEqual(finished(jobs.double.enqueue(1, 2)).errors[0].exception_class, TypeError)
+
+    def test_the_wait_is_bounded(self):
+        self.configure(DEPLOYMENT_WAIT=2)
+        result = jobs.echo.enqueue()
+        with mock.patch.object(jobs, "echo", None):
+            self.work_for_minutes(3)
+        self.assertEqual((finished(result).status, result.errors[0].exception_class), ("FAILED", InvalidTask))
+
+    def test_periodic_tasks_follow_the_settings_and_other_schedules_stay(self):
+        daily = {"daily": {"task": "jobs.echo", "args": [1], "cron": "0 3 * * *"}}
+        self.configure(PERIODIC={**daily, "jobs.urgent": {"every": DAY}})
+        work()
+        self.broker.move_time(2 * DAY)
+        work()
+        self.assertEqual(jobs.seen, ["urgent", (1,)])
+
+        topic = self.broker.topic(self.queue.topic)
+        topic.schedule("manual", b"{}", every=DAY)
+        self.configure(PERIODIC=daily)
+        work()
+        zones = {one.name: one.timezone for one in topic.schedules()}
+        self.assertEqual(zones, {"PERIODIC:daily": "America/Chicago", "manual": None})
+
+    def test_limits_follow_the_settings_and_those_of_an_operator_stay(self):
+        self.configure(LIMITS={"e-mails €": {"rate_limit": 0.01}})
+        self.queue.set_limits(max_in_progress=5)
+        for _ in range(3):
+            jobs.echo.using(queue_name="e-mails €").enqueue("mail")
+            jobs.echo.enqueue("other")
+        work()
+        self.assertCountEqual(jobs.seen, [("mail",), *[("other",)] * 3])
+        self.configure()
+        work()
+        self.assertEqual((len(jobs.seen), self.queue.settings().max_in_progress), (6, 5))
+
+
+@tag("slow")
+class Processes(WithBroker, SimpleTestCase):
+    @contextmanager
+    def worker(self, *flags, set_up="", **variables):
+        """Run the command through a `manage.py`, which first runs the code in `set_up`."""
+        Path("manage.py").write_text(MANAGE.format(set_up))
+        command = [sys.executable, "-B", "manage.py", "logmq_worker", *flags]
+        variables = {**os.environ, "URL": self.url, **variables}
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        with subprocess.Popen(command, env=variables, **output) as worker:
+            try:
+                yield worker
+            finally:
+                worker.kill()
+
+    def output_of(self, *flags, **options):
+        with self.worker("--timeout=0", *flags, **options) as worker:
+            output, _ = worker.communicate(timeout=60)
+        self.assertEqual(worker.returncode, 0, output)
+        return output
+
+    def test_a_failure_is_printed_once_with_and_without_debug(self):
+        for variables in ({}, {"DEBUG": "1"}):
+            jobs.succeed_in.enqueue(2)
+            self.assertEqual(self.output_of(**variables).count("ValueError: attempt 1"), 1)
+
+    def test_sentry_gets_one_event_without_the_user_of_an_earlier_task(self):
+        jobs.set_sentry_user.enqueue()
+        jobs.succeed_in.enqueue(2)
+        output = self.output_of(set_up="import local_sentry")
+        self.assertEqual([line for line in output.splitlines() if line.startswith("event")], ["event: ValueError None"])
+
+    def test_children_are_recycled_replaced_and_killed(self):
+        self.queue.configure(backoff=0)
+        for method in ("fork", "spawn"):
+            tasks = [jobs.wait_for_gate, jobs.crash_once, jobs.process_id, jobs.process_id, jobs.query_async]
+            results = [task.enqueue() for task in tasks]
+            set_up = f"import multiprocessing; multiprocessing.set_start_method({method!r})"
+            output = self.output_of("--processes=2", "--max-jobs-per-process=1", "--time-limit=4", set_up=set_up)
+            for result in results:
+                result.refresh()
+            self.assertEqual([result.status for result in results], ["FAILED", *["SUCCESSFUL"] * 4], output)
+            hung, crashed, first, second, _ = results
+            self.assertIn("in wait_for_gate", hung.errors[0].traceback)
+            self.assertIn("SIGKILL", crashed.errors[0].traceback)
+            self.assertNotEqual(first.return_value, second.return_value)
+
+    def test_the_worker_reloads_with_debug_and_survives_a_syntax_error(self):
+        def read_until(text):
+            self.assertTrue(any(text in line for line in worker.stdout))
+
+        def edit():
+            """Repeats the change, since the reloader may not have taken its first look yet."""
+            while not noticed.wait(0.2):
+                module.write_text("print(")
+
+        noticed = threading.Event()
+        module = Path("edited.py")
+        module.write_text("")
+        with self.worker(set_up="import edited", DEBUG="1") as worker, ThreadPoolExecutor(1) as pool:
+            read_until("Working on")
+            editing = pool.submit(edit)
+            try:
+                read_until("SyntaxError")
+            finally:
+                noticed.set()
+            editing.result()
+            module.write_text("print('new code')")
+            read_until("new code")
+            read_until("Working on")
+
 
 class Databases(WithBroker, TransactionTestCase):
     def test_connections_are_closed_after_each_task(self):
         for task in (jobs.query, jobs.query_async):
             self.assertEqual(finished(task.enqueue()).status, "SUCCESSFUL")
         self.assertEqual([one.connection for one in jobs.seen], [None, None])
+
+    def test_persistent_connections_are_reused_and_closed_when_the_worker_ends(self):
+        with mock.patch.dict(connections.settings["default"], CONN_MAX_AGE=600):
+            jobs.query.enqueue()
+            finished(jobs.query_async.enqueue())
+        self.assertIs(jobs.seen[0], jobs.seen[1])
+        self.assertIsNone(jobs.seen[0].connection)

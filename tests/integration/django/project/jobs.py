@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import sys
 import threading
 
@@ -84,6 +85,32 @@ def localize():
 def read_input():
     print("started", flush=True)
     return os.read(0, 1).decode()
+
+
+@task(priority=7)
+def urgent():
+    seen.append("urgent")
+
+
+@task
+async def note_loop():
+    seen.append(asyncio.get_running_loop())
+
+
+@task
+def set_sentry_user():
+    sys.modules["sentry_sdk"].set_user({"id": 1})
+
+
+@task
+def process_id():
+    return os.getpid()
+
+
+@task(takes_context=True)
+def crash_once(context):
+    if context.attempt == 1:
+        os.kill(os.getpid(), signal.SIGKILL)
 
 
 def not_a_task():

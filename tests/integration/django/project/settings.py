@@ -5,3 +5,4 @@ import os
 INSTALLED_APPS = ["logmq.django"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data.db", "TEST": {"NAME": "test.db"}}}
 TASKS = {"default": {"BACKEND": "logmq.django.TaskBackend", "OPTIONS": {"URL": os.environ.get("URL", "logmq://")}}}
+DEBUG = "DEBUG" in os.environ

@@ -2,22 +2,38 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentParser
+import os
+from argparse import ArgumentParser, BooleanOptionalAction
 from typing import Any
 
+from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, DEFAULT_TASK_QUEUE_NAME, task_backends
 from django.tasks.exceptions import InvalidTaskBackend
 
 import logmq
 from logmq.api.session.handles import GRACE_PERIOD_S
-from logmq.api.work.options import work_options
+from logmq.api.work.options import WorkOptions, work_options
+from logmq.api.work.processes import ProcessExecutor
 from logmq.api.work.threads import ThreadExecutor
-from logmq.django.attempt import run_job
+from logmq.config.quantities import parse_size
+from logmq.django.attempt import TaskRunner
 from logmq.django.backend import TaskBackend
+from logmq.django.declared import Declarations
+from logmq.django.environment import close_before_fork, worker_process
+from logmq.django.reloading import restart, watch_code
 
 _CLEAN_UP_S = 5.0
 """How long an attempt has to store its failure after the time limit. Its thread is then replaced."""
+_WORK_FLAGS = (
+    "concurrency",
+    "processes",
+    "max_jobs_per_process",
+    "max_memory_per_process",
+    "time_limit",
+    "grace_period",
+    "timeout",
+)
 
 
 class Command(BaseCommand):
@@ -32,6 +48,14 @@ class Command(BaseCommand):
         add("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="The backend's name in TASKS (default: %(default)s).")
         add("--queue", action="append", help="A queue to work on; can be repeated (default: all in QUEUES).")
         add("--concurrency", type=int, default=1, help="How many tasks run at once, on threads (default: 1).")
+        add("--processes", type=int, help="Run the tasks in this many child processes instead, one at a time in each.")
+        add("--max-jobs-per-process", type=int, metavar="COUNT", help="Replace a child after this many tasks.")
+        add(
+            "--max-memory-per-process",
+            type=parse_size,
+            metavar="SIZE",
+            help="Replace a child that uses more memory than this after a task, such as 500MB.",
+        )
         add("--time-limit", **seconds, help="Fail a task that runs for longer than this.")
         add(
             "--grace-period",
@@ -40,6 +64,7 @@ class Command(BaseCommand):
             help="How long running tasks may take when the worker stops (default: %(default)s).",
         )
         add("--timeout", **seconds, help="Exit after this long without a task. With 0, exit as soon as none can start.")
+        add("--reload", action=BooleanOptionalAction, help="Restart when code changes (default: with DEBUG).")
 
     def handle(self, **flags: Any) -> None:
         """Work until there is a reason to stop. Raises: CommandError."""
@@ -47,26 +72,48 @@ class Command(BaseCommand):
         queues = _queues(backend, flags["queue"])
         namespace = backend._store.namespace
         topics = [namespace.topic("queue", queue) for queue in queues]
-        passed = {name: flags[name] for name in ("concurrency", "time_limit", "grace_period", "timeout")}
+        code_changed = watch_code() if self._reloads(flags) else None
+        passed = {name: flags[name] for name in _WORK_FLAGS}
         try:
-            options = work_options(topics, namespace.name, **passed)
+            options = work_options(topics, namespace.name, stop=code_changed, **passed)
         except ValueError as error:
             raise CommandError(str(error)) from error
         queue_names = dict(zip(options.codecs, queues, strict=True))
-
-        def handle_job(job: logmq.Job[bytes]) -> None:
-            run_job(backend, queue_names[job.topic], executor, options, job)
+        runner = TaskRunner(backend.alias, queue_names, options.plan.name, options.time_limit_s)
 
         try:
             for queue in queues:
                 backend._store.queue_topic(queue)
+            Declarations(backend).apply()
             if flags["verbosity"]:
                 self.stdout.write(f"Working on {', '.join(queues)} at {backend._options.url.masked()}")
                 self.stdout.flush()
-            executor = ThreadExecutor(handle_job, options, topics[0], _CLEAN_UP_S)
-            executor.run()
-        except logmq.LogMQError as error:
+            with worker_process():
+                was_signalled = _work(runner, options, topics[0], in_processes=flags["processes"] is not None)
+        except (logmq.LogMQError, RuntimeError) as error:
             raise CommandError(str(error)) from error
+        if code_changed is not None and code_changed.is_set() and not was_signalled:
+            restart()
+
+    def _reloads(self, flags: dict[str, Any]) -> bool:
+        if not self._called_from_command_line:  # the process belongs to a test, or to another command
+            return False
+        if flags["reload"] is not None:
+            return bool(flags["reload"])
+        # On Windows, a process that replaces itself leaves its terminal.
+        return bool(settings.DEBUG) and flags["timeout"] is None and os.name == "posix"
+
+
+def _work(runner: TaskRunner, options: WorkOptions, topic: logmq.Topic[bytes], *, in_processes: bool) -> bool:
+    """Run tasks until the worker stops. Returns whether it got a signal."""
+    executor: ProcessExecutor | ThreadExecutor
+    if in_processes:
+        close_before_fork()
+        executor = ProcessExecutor(runner.run, options, topic, around=worker_process, on_killed=runner.on_killed)
+    else:
+        executor = runner.threads = ThreadExecutor(runner.run, options, topic, _CLEAN_UP_S)
+    executor.run()
+    return executor._dispatcher._interrupt_count > 0
 
 
 def _backend(alias: str) -> TaskBackend:
@@ -76,6 +123,8 @@ def _backend(alias: str) -> TaskBackend:
         raise CommandError(str(error)) from error
     if not isinstance(backend, TaskBackend):
         raise CommandError(f"TASKS[{alias!r}] uses {type(backend).__name__}, not logmq.django.TaskBackend")
+    if errors := backend.check():  # `call_command` skips the system checks
+        raise CommandError("\n".join(error.msg for error in errors))
     return backend
 
 

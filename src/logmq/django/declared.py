@@ -1,0 +1,155 @@
+"""The options `PERIODIC` and `LIMITS`, which each worker applies to the broker when it starts."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from django.conf import settings
+from django.tasks.exceptions import InvalidTask
+from django.utils.json import normalize_json
+
+import logmq
+from logmq.api.admin.queues import SETTINGS
+from logmq.arguments import check_number, check_seconds, checked
+from logmq.broker.schedules.timing import timing_of
+from logmq.config.groups import QUEUE_SETTINGS
+from logmq.django.lookup import check_arguments, import_task
+from logmq.django.messages import Call, encode
+from logmq.django.options import OTHER_TASKS, check_names
+from logmq.results.store import ResultStore
+from logmq.wire.http.schedules import check_schedule_name
+
+if TYPE_CHECKING:
+    from logmq.django.backend import TaskBackend
+
+_PREFIX = "PERIODIC:"
+"""Marks the schedules that come from the settings. No others are ever deleted."""
+_DECLARED = "declared"
+_LIMITED = b"limited queues"
+"""The topic and the key that say which queues have their limits from the settings."""
+_DEFAULT_ATTEMPTS = QUEUE_SETTINGS["share.delivery.count.limit"].default
+
+
+class _Periodic(NamedTuple):
+    queue_name: str
+    call: Call
+    cron: str | None
+    every_s: float | None
+    timezone: str | None
+
+
+class Declarations:
+    """The options that name tasks and queues. Checking them imports the tasks, but needs no broker."""
+
+    def __init__(self, backend: TaskBackend) -> None:
+        """Raises: InvalidTaskBackend."""
+        self._backend = backend
+        self._store = backend._store
+        self._periodic: dict[str, _Periodic] = {}
+        self.problems: list[str] = []
+
+        options = backend._options
+        for name, entry in options.periodic.items():
+            with self._checking("PERIODIC", name):
+                self._periodic[check_schedule_name(f"{_PREFIX}{name}")] = _parse_periodic(backend, name, entry)
+        for name, entry in options.limits.items():
+            with self._checking("LIMITS", name):
+                _check_limits(backend, name, entry)
+        for name in options.attempts_max.keys() - {OTHER_TASKS}:
+            with self._checking("MAX_ATTEMPTS", name):
+                import_task(name)
+
+    @contextmanager
+    def _checking(self, option: str, name: str) -> Iterator[None]:
+        try:
+            yield
+        except (TypeError, ValueError, OverflowError, InvalidTask, logmq.InvalidSchedule) as error:
+            self.problems.append(f"TASKS[{self._backend.alias!r}]: {option}[{name!r}]: {error}")
+
+    def apply(self) -> None:
+        """Make the broker match the settings. The client restores this after a loss of data. Raises: LogMQError."""
+        self._allow_attempts()
+        self._apply_limits()
+        self._apply_schedules()
+
+    def _allow_attempts(self) -> None:
+        """Raise the group's limit if a task needs more than the default, unless an operator has lowered it."""
+        wanted = max(self._backend._options.attempts_max.values())
+        queue = self._store.queue("default")  # the setting belongs to the group
+        with suppress(logmq.NotAuthorized):  # then the limit is up to the operator
+            if wanted > _DEFAULT_ATTEMPTS and _DEFAULT_ATTEMPTS <= queue.settings().max_attempts <= wanted:
+                queue.configure(max_attempts=wanted)
+
+    def _apply_limits(self) -> None:
+        limits = self._backend._options.limits
+        namespace = self._store.namespace
+        table = namespace.shared(ResultStore)
+        earlier = []
+        if namespace.topic(_DECLARED).name in namespace.log.topics() and (record := table.get(_LIMITED, _DECLARED)):
+            earlier = json.loads(record.value)
+
+        for name in {*earlier, *limits}:
+            self._store.queue(name).set_limits(**limits.get(name, {}))
+        if earlier or limits:
+            note = partial(table.set, _LIMITED, json.dumps(list(limits)).encode(), math.inf, _DECLARED)
+            note()
+            namespace.on_loss.append(note)
+
+    def _apply_schedules(self) -> None:
+        wanted = set()
+        for name, (queue_name, call, cron, every_s, timezone) in self._periodic.items():
+            topic = self._store.queue_topic(queue_name)
+            topic.schedule(name, encode(call), cron=cron, every=every_s, timezone=timezone, priority=call.priority)
+            wanted.add((topic.name, name))
+
+        # A queue that has left the settings may still have schedules.
+        namespace = self._store.namespace
+        names = [name for name in namespace.log.topics() if name.startswith(f"{namespace.name}.queue.")]
+        for topic in map(namespace.log.topic, names):
+            for schedule in topic.schedules():
+                if schedule.name.startswith(_PREFIX) and (topic.name, schedule.name) not in wanted:
+                    with suppress(logmq.UnknownSchedule):  # another worker was faster
+                        topic.delete_schedule(schedule.name)
+
+
+def _parse_periodic(backend: TaskBackend, name: str, entry: Mapping[str, Any]) -> _Periodic:
+    check_names(entry, ["cron", "every", "timezone", "args", "kwargs", "task"], "the entry")
+    path = entry.get("task", name)
+    task = import_task(path).using(backend=backend.alias)
+    args = checked(normalize_json(entry.get("args", [])), list, "args")
+    kwargs = checked(normalize_json(entry.get("kwargs", {})), dict, "kwargs")
+    call = Call(path, args, kwargs, priority=int(task.priority))
+    check_arguments(task, call)
+
+    if ("cron" in entry) == ("every" in entry):
+        raise ValueError("give either 'cron' or 'every'")
+    if "every" in entry:
+        every_s = check_seconds(entry["every"], "every")
+        timing_of(None, entry.get("timezone"), round(every_s * 1000))
+        return _Periodic(task.queue_name, call, None, every_s, None)
+    cron = checked(entry["cron"], str, "cron")
+    timezone = str(entry.get("timezone") or settings.TIME_ZONE or "UTC")
+    timing_of(cron, timezone, None).after(round(time.time() * 1000))
+    return _Periodic(task.queue_name, call, cron, None, timezone)
+
+
+def _check_limits(backend: TaskBackend, queue_name: str, entry: Mapping[str, Any]) -> None:
+    if backend.queues and queue_name not in backend.queues:
+        raise ValueError(f"unknown queue; QUEUES has {', '.join(sorted(backend.queues))}")
+    check_names(entry, ["rate_limit", "max_in_progress"], "the entry")
+    for name, value in entry.items():
+        if value is None:
+            continue
+        check_number(value, name)
+        setting, _ = SETTINGS[name]
+        kind = QUEUE_SETTINGS[setting].kind
+        try:
+            kind.parse(str(value))
+        except ValueError:
+            raise ValueError(f"{name} is {value}; expected {kind.allowed}") from None

@@ -59,9 +59,11 @@ def measure(count: int) -> dict[str, float]:
                 time.sleep(0.2)
             first, second, third = [mark.get(10) for mark in marks]
             round_trip = durations_ms(lambda number: echo.delay(number).get(10), count // 10)
+            live_delay = durations_ms(quiet.delay, count)
         finally:
             worker.terminate()
     return {
+        "`delay()` per second, with a worker": 1000 * count / sum(live_delay),
         "tasks per second, from a backlog": count / (second - first),
         "the same, with results": count / (third - second),
         "`delay().get()` with an idle worker, ms": median(round_trip),

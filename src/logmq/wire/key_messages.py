@@ -1,4 +1,4 @@
-"""The bodies of LookUpKey, which finds the newest record of a key for a quarter of the processor time of HTTP.
+"""The bodies of LookUpKey, which finds the newest record of a key for less than half the processor time of HTTP.
 
 It is framed and encoded like the requests in job_messages.py. It has no errors: the broker declines whatever it cannot
 answer quickly from the index of a compacted topic, and the client then asks over HTTP.

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from tests.integration.broker import BrokerProcess
 from tests.integration.python import direct_calls
+from tests.support.ports import free_ports
 
 import logmq
 from logmq.protocols.kafka.api import OWN_APIS
@@ -62,3 +65,22 @@ def test_a_lost_connection_is_hidden(broker: Broker, prices: logmq.Topic[bytes])
 def test_an_older_broker_is_asked_over_http(prices: logmq.Topic[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
     assert [prices.get("tea").value for _ in range(2)] == [b"\xff new"] * 2
+
+
+def test_a_client_that_only_looks_up_keys_connects_after_a_few(
+    broker: Broker, prices: logmq.Topic[bytes], handovers: list[object]
+) -> None:
+    with logmq.Client(broker.address) as log:
+        for _ in range(30):
+            handovers.clear()
+            assert log.topic(prices.name).get("tea") is not None
+        assert handovers == []
+
+
+def test_lookups_work_on_a_port_for_http_only(tmp_path: Path) -> None:
+    with logmq.Broker(tmp_path) as log:
+        log.create_topic("prices", settings=COMPACTED)
+        log.topic("prices").send(b"3", key="tea")
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with BrokerProcess(tmp_path, f"--listen=http://{address}"), logmq.Client(address) as log:
+        assert {log.topic("prices").get("tea").value for _ in range(20)} == {b"3"}

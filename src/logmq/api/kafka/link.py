@@ -274,8 +274,11 @@ class Links:
         return link if link is not None and link.is_open and not link.is_stale else None
 
     def any_open(self) -> KafkaLink | None:
-        """The same for whichever broker has such a connection."""
-        return next(filter(None, map(self.open, list(self._open))), None)
+        """The same for any broker that has answered on such a connection."""
+        for address in list(self._open):
+            if (link := self.open(address)) is not None and link.has_answered:
+                return link
+        return None
 
     async def to(self, address: Address, timeout_s: float) -> KafkaLink:
         """The connection to a broker. Raises: as `open_link`."""

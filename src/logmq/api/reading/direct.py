@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -9,14 +10,16 @@ import msgspec
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLinks
 from logmq.api.kafka.link import KafkaLink
-from logmq.api.kafka.retry import full_attempt_s
+from logmq.api.kafka.retry import ATTEMPT_MIN_S, full_attempt_s
 from logmq.api.record import Record
 from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.errors import LogMQError
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(KeyResponse)
 _NO_TIME = -1
+_LOOKUPS_BEFORE_CONNECTING = 8
 
 
 class NeedsHttp(Exception):
@@ -32,18 +35,34 @@ class DirectLookup:
         self._timeout_s = full_attempt_s(cluster.timeout_s)
         self._too_old: KafkaLink | None = None
         """The connection to a broker that does not know the request."""
+        self._unconnected_count = 0
+        """The lookups without a connection since this request was last answered."""
 
     def get(self, topic: str, key: bytes) -> Record[Any] | None:
         """The newest message of a key, as `Admin.get` returns it. Raises: NeedsHttp."""
         response = self._ask(KeyRequest(topic, key))
         if response is None or response.is_declined:
             raise NeedsHttp
+        self._unconnected_count = 0
         found = response.record
         if found is None or found.value is None:
             return None
         time_ms = None if found.timestamp_ms == _NO_TIME else found.timestamp_ms
         next_offset = found.offset + 1
         return Record(topic, response.partition, found.offset, found.value, key, found.headers, time_ms, next_offset)
+
+    def should_connect(self) -> bool:
+        """Whether to `connect` after a lookup over HTTP. That gets ever rarer, since a port may be HTTP only."""
+        if self._cluster.links.any_open() is not None:
+            return False
+        self._unconnected_count += 1
+        return self._unconnected_count >= _LOOKUPS_BEFORE_CONNECTING and self._unconnected_count.bit_count() == 1
+
+    async def connect(self) -> None:
+        """Try to open a connection, for a client that does nothing but lookups. For the event loop."""
+        with suppress(LogMQError), self._cluster.any_broker() as address:
+            link = await self._cluster.links.to(address, ATTEMPT_MIN_S)
+            link.keep_alive(self._timeout_s)  # it is used once this is answered, which an HTTP proxy never does
 
     def _ask(self, request: KeyRequest) -> KeyResponse | None:
         twin = self._cluster.links.any_open()

@@ -148,9 +148,14 @@ class SessionThread:
     def get(self, topic: str, key: bytes) -> Record[Any] | None:
         """The newest message of a key, looked up on this thread if possible."""
         began_s = monotonic()
+        direct = self.session.direct_lookup
         with suppress(NeedsHttp):
-            return self.session.direct_lookup.get(topic, key)
-        return self.call(self.session.admin.get(topic, key, spent_s=monotonic() - began_s))
+            return direct.get(topic, key)
+
+        record = self.call(self.session.admin.get(topic, key, spent_s=monotonic() - began_s))
+        if direct.should_connect():
+            self.call(direct.connect())
+        return record
 
     def call_soon(self, work: Callable[[], object]) -> None:
         """Let the loop run `work`, and do not wait. Raises: ClientClosed."""

@@ -39,6 +39,7 @@ SCENARIOS = {
     "large-queues": Scenario("large_queues", 1, "how long very large queues make other clients wait"),
     "large-requests": Scenario("large_requests", 1, "how long the largest requests make other clients wait"),
     "work": Scenario("work", 3, "`work`, against arq, Dramatiq and RQ"),
+    "work-processes": Scenario("work", 3, "`work` with processes, against Celery's prefork pool and Dramatiq"),
     "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),
     "celery": Scenario("celery", 3, "Celery on LogMQ and on Redis"),
     "backup": Scenario("backup", 7, "producing with a continuous backup"),

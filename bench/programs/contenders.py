@@ -1,7 +1,7 @@
 """The programs that are compared: `python contenders.py NAME fill ADDRESS QUEUE COUNT`, or `work ... CONCURRENCY`.
 
-Each job writes one byte to standard output, and does nothing else. The peers have an environment of their own, so each
-program imports its library itself.
+Each job writes one byte to standard output, and most do nothing else. The peers have an environment of their own, so
+each program imports its library itself.
 """
 
 # ruff: noqa: PLC0415
@@ -17,6 +17,12 @@ VALUE = "x" * 100
 
 def tick(_: object) -> None:
     os.write(1, b".")
+
+
+def compute(job: object) -> None:
+    """About 50 ms of pure Python."""
+    sum(number * number for number in range(1_000_000))
+    tick(job)
 
 
 async def tick_async(*_: object) -> None:
@@ -48,6 +54,43 @@ class Tasks(Threads):
 
         topic = logmq.AsyncClient(self.address).topic(self.queue, type=str)
         asyncio.run(topic.work(tick_async, self.queue, concurrency=concurrency))
+
+
+class Processes(Threads):
+    """`Client` and `work`, with a process for each concurrent job."""
+
+    handler = staticmethod(tick)
+
+    def work(self, concurrency: int) -> None:
+        import multiprocessing
+
+        import logmq
+
+        multiprocessing.set_start_method("fork")  # as the peers do
+        logmq.Client(self.address).topic(self.queue, type=str).work(self.handler, self.queue, processes=concurrency)
+
+
+class ComputingProcesses(Processes):
+    """The same, with jobs that compute."""
+
+    handler = staticmethod(compute)
+
+
+class Celery:
+    """The prefork pool, without results. By default it prefetches four jobs for each process."""
+
+    def __init__(self, address: str, queue: str) -> None:
+        import celery
+
+        self.app = celery.Celery(broker=f"redis://{address}", task_default_queue=queue)
+        self.task = self.app.task(tick, name="tick", ignore_result=True)
+
+    def fill(self, count: int) -> None:
+        for _ in range(count):
+            self.task.delay(VALUE)
+
+    def work(self, concurrency: int) -> None:
+        self.app.worker_main(["-q", "worker", "-c", str(concurrency), "--without-mingle", "-l", "error"])
 
 
 class Arq:
@@ -108,6 +151,21 @@ class PrefetchingDramatiq(Dramatiq):
     def __init__(self, address: str, queue: str) -> None:
         os.environ["dramatiq_queue_prefetch"] = "1000"  # noqa: SIM112
         super().__init__(address, queue)
+
+
+class DramatiqProcesses(Dramatiq):
+    """Independent processes with one thread each, as with `dramatiq --processes N --threads 1`."""
+
+    def work(self, concurrency: int) -> None:
+        for _ in range(concurrency - 1):
+            if not os.fork():
+                self.broker.broker_id += str(os.getpid())
+                break
+        super().work(1)
+
+
+class PrefetchingDramatiqProcesses(DramatiqProcesses, PrefetchingDramatiq):
+    """The same, each with up to a thousand jobs."""
 
 
 class RQ:

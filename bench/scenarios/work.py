@@ -4,6 +4,9 @@ Each worker drains a backlog, 1 and 50 jobs at a time. Both servers sync before 
 warm-up, over a second and a half or until the backlog runs low.
 "Dramatiq+" prefetches a thousand jobs, while `work` holds only the running ones.
 
+`work-processes` does the same with two processes, beside Celery and Dramatiq, and compares one process with two for
+jobs that compute.
+
 arq needs an older redis-py than the other benchmarks, so the first run installs the peers into `.venv/job-queues`.
 """
 
@@ -15,6 +18,7 @@ import signal
 import subprocess
 import sys
 import time
+from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
 from uuid import uuid4
@@ -31,7 +35,6 @@ PEER_PYTHON = PEER_ENVIRONMENT / "bin" / "python"
 PEER_PACKAGES = ("arq", "dramatiq", "rq", "redis", "hiredis")
 CONCURRENCIES = (1, 50)
 RATE = "jobs per second"
-WARM_UP_COUNT = 200
 PATIENCE_S = 60.0
 
 Figures = dict[str, float]
@@ -44,9 +47,12 @@ class Contender(NamedTuple):
     name: str
     job_count: int
     is_peer: bool = True
+    warm_up_count: int = 200
+    python: Path = PEER_PYTHON
+    """That of a peer."""
 
     def command(self, action: str, server: ServerProcess, queue: str, number: int) -> list[str]:
-        python = PEER_PYTHON if self.is_peer else sys.executable
+        python = self.python if self.is_peer else sys.executable
         return list(map(str, (python, PROGRAM, self.name, action, server.address, queue, number)))
 
 
@@ -56,6 +62,13 @@ PEERS = [
     Contender("Dramatiq", "Dramatiq", 4000),
     Contender("RQ", "RQ", 1500),
     Contender("Dramatiq+", "PrefetchingDramatiq", 4000),
+]
+COMPUTING = Contender("computing jobs", "ComputingProcesses", 1000, False, warm_up_count=4)
+PROCESSES = Contender("LogMQ", "Processes", 20_000, False)
+PROCESS_PEERS = [
+    Contender("Celery", "Celery", 1500, python=Path(sys.executable)),  # arq's redis-py is too old for it
+    Contender("Dramatiq", "DramatiqProcesses", 2000),
+    Contender("Dramatiq+", "PrefetchingDramatiqProcesses", 3000),
 ]
 
 
@@ -107,8 +120,8 @@ def measure(contender: Contender, concurrency: int, server: ServerProcess, durat
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as worker:
         try:
             progress = Progress(worker, server)
-            began = progress.wait(WARM_UP_COUNT, PATIENCE_S)
-            assert began["count"] >= WARM_UP_COUNT, f"{contender.title} does not work"
+            began = progress.wait(contender.warm_up_count, PATIENCE_S)
+            assert began["count"] >= contender.warm_up_count, f"{contender.title} does not work"
             ended = progress.wait(0.9 * contender.job_count, duration_s)
         finally:
             os.killpg(worker.pid, signal.SIGKILL)
@@ -131,3 +144,21 @@ def work(run: Run) -> Rows:
             for ours in OURS:
                 ratios = {f"ratio to {peer.title}": rates[ours] / rates[peer] for peer in PEERS}
                 yield f"{ours.title}, {concurrency} at a time", ratios
+
+
+def work_processes(run: Run) -> Rows:
+    if run.round == 0:
+        run.versions.update({"redis-server": Redis().version(), "celery": version("celery"), **install_peers()})
+    with run.temporary() as directory, LogMQServer(directory) as broker, RedisServer(directory) as redis:
+        computed = {count: measure(COMPUTING, count, broker, run.seconds(4)) for count in run.in_turns([1, 2])}
+        speed_up = computed[2][RATE] / computed[1][RATE]
+        yield "computing jobs, 1 process", computed[1]
+        yield "computing jobs, 2 processes", {**computed[2], "ratio to 1 process": speed_up}
+
+        rates = {}
+        for contender in run.in_turns([PROCESSES, *PROCESS_PEERS]):
+            scaled = contender._replace(job_count=run.count(contender.job_count, 1000))
+            figures = measure(scaled, 2, redis if contender.is_peer else broker, run.seconds(1.5))
+            rates[contender] = figures[RATE]
+            yield f"empty jobs, {contender.title}", figures
+        yield "empty jobs, LogMQ", {f"ratio to {peer.title}": rates[PROCESSES] / rates[peer] for peer in PROCESS_PEERS}

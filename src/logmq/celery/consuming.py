@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import kombu
 
 import logmq
+from logmq.api.jobs.state import Hold
 from logmq.celery.bindings import Bindings
 from logmq.celery.celery_state import waiting_task_count
 from logmq.celery.durable import DurableQueues
@@ -36,6 +37,8 @@ _READY_MAX = 1000
 """Jobs that are taken ahead of their delivery, whatever the prefetch count."""
 _GATHER_S = 0.02
 """For how long a worker that still has tasks to start puts off taking more, so that one request gets several."""
+_SUSPECT_S = 30.0
+"""For how long at most it takes nothing after a task that may have killed its earlier workers."""
 
 
 class Taken(NamedTuple):
@@ -58,6 +61,7 @@ class JobTaker:
         self._limit = 0
         self._held_count = 0
         self._ready: deque[Taken] = deque()
+        self._suspect: Hold | None = None
         self._failure: Exception | None = None
         self._is_running = self._was_interrupted = self._is_closed = False
 
@@ -164,7 +168,7 @@ class JobTaker:
     def _let_go(self) -> None:
         with self._changed:
             self._held_count -= 1
-            if self._room() == 1 or self._is_running_low():
+            if self._room() == 1 or self._is_running_low() or self._suspect is not None:
                 self._changed.notify()
 
     def _is_running_low(self) -> bool:
@@ -210,6 +214,16 @@ class JobTaker:
             self._add(taken)
         if taken:
             self._wake()
+        if jobs and jobs[0]._hold.is_suspect:
+            self._wait_for_outcome(jobs[0]._hold)
+
+    def _wait_for_outcome(self, suspect: Hold) -> None:
+        """Otherwise the tasks that were lost together would run together again, and none would ever finish."""
+        with self._changed:
+            self._suspect = suspect
+            self._changed.wait_for(lambda: not self._topics or suspect.ack is not None, _SUSPECT_S)
+            self._suspect = None
+        self._worker.flush()
 
     def _taken(self, job: logmq.Job[bytes]) -> Taken:
         headers = job.headers

@@ -17,6 +17,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 from tests.integration.broker import BrokerProcess, run
 from tests.integration.celery.project import Project
+from tests.integration.python.lost_workers import lose_worker
 from tests.support.ports import free_ports, refusing_address
 from tests.support.waiting import until
 
@@ -187,6 +188,26 @@ def test_higher_priorities_are_delivered_first(url: str, prefetch_count: int) ->
                 if len(received) == 7:
                     break
     assert [message.payload[0][0] for message in received] == [100, 255, 9, 1, None, "high", -1]
+
+
+def test_tasks_that_have_lost_two_workers_are_delivered_one_at_a_time(
+    url: str, namespace: str, log: logmq.Client, broker: BrokerProcess
+) -> None:
+    """One of them may be what kills its workers."""
+    queue = Queue("work")
+    received = []
+    with Connection(url) as connection:
+        for number in range(2):
+            connection.Producer().publish(number, routing_key="work", declare=[queue])
+        for _ in range(2):
+            lose_worker(log.queue(namespace, f"{namespace}.queue.work"), broker.port)
+        with connection.Consumer(queue, on_message=received.append, prefetch_count=8):
+            connection.drain_events(timeout=30)
+            with pytest.raises(TimeoutError):
+                connection.drain_events(timeout=0.2)
+            received[0].ack()
+            connection.drain_events(timeout=30)
+    assert [message.payload for message in received] == [0, 1]
 
 
 def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:

@@ -12,16 +12,12 @@ from typing import Any
 
 import pytest
 from tests.integration.broker import run
+from tests.integration.python.lost_workers import lose_worker
 from tests.integration.python.programs import program
 from tests.integration.python.queues import counts, filled
 from tests.support.waiting import until
 
-from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.job_links import JobLinks
-from logmq.client.address import Address
 from logmq.testing import Broker
-from logmq.wire.job_messages import JobsRequest
-from logmq.wire.jobs import TakeRequest
 
 WAIT_S = 30
 
@@ -37,18 +33,6 @@ def end() -> Iterator[threading.Event]:
     """What hanging jobs wait for."""
     yield (event := threading.Event())
     event.set()
-
-
-def lose_worker(broker: Broker, name: str) -> None:
-    """Take all jobs, and let their locks expire."""
-
-    async def take() -> None:
-        links = JobLinks(ClusterClient([Address("127.0.0.1", broker.port)], WAIT_S))
-        await links.ask(JobsRequest(name, [], TakeRequest({name: None}, "lost", 100, 0, 100)), WAIT_S)
-        links.close()
-
-    asyncio.run(take())
-    until(lambda: not broker.queue(name, name).info().running)
 
 
 # -- crashes -----------------------------------------------------------------------------------------------------------
@@ -73,7 +57,7 @@ def test_only_the_job_that_kills_its_worker_becomes_a_dead_letter(broker: Broker
 
 def test_jobs_that_have_lost_their_worker_run_alone(broker: Broker, name: str) -> None:
     topic, queue = filled(broker, name, *[b"suspect"] * 4, max_attempts=2, backoff=0)
-    lose_worker(broker, name)
+    lose_worker(queue, broker.port)
     broker.restart()
     topic.send(b"urgent", priority=1)
     seen = []
@@ -83,9 +67,9 @@ def test_jobs_that_have_lost_their_worker_run_alone(broker: Broker, name: str) -
 
 def test_a_long_suspect_holds_up_others_only_for_a_while(broker: Broker, name: str, monkeypatch: Any) -> None:
     monkeypatch.setattr("logmq.api.work.dispatcher._ALONE_S", 0.01)
-    topic, _ = filled(broker, name, b"a", b"b", b"c", backoff=0)
-    lose_worker(broker, name)
-    lose_worker(broker, name)
+    topic, queue = filled(broker, name, b"a", b"b", b"c", backoff=0)
+    lose_worker(queue, broker.port)
+    lose_worker(queue, broker.port)
     together = threading.Barrier(3, timeout=WAIT_S)
     topic.work(lambda _: together.wait(), name, concurrency=3, timeout=0, raise_errors=True)
 

@@ -338,7 +338,7 @@ def test_a_worker_on_a_daemon_thread_ends_with_its_program_or_client(broker: Bro
     filled(broker, name, b"a")
     text = f"""
         import multiprocessing, threading, time, logmq
-        multiprocessing.set_start_method("fork")
+        multiprocessing.set_start_method("fork", force=True)
         started = multiprocessing.Event()
         log = logmq.Client()
         def work():
@@ -357,7 +357,7 @@ def test_processes_work_under_gevent(broker: Broker, name: str) -> None:
     text = f"""
         from gevent import monkey; monkey.patch_all()
         import logmq, multiprocessing
-        multiprocessing.set_start_method("fork")
+        multiprocessing.set_start_method("fork", force=True)
         topic = logmq.Client().topic("{name}", type=str)
         topic.work(lambda job: print(job.value), "{name}", processes=1, max_jobs_per_process=1, timeout=0)
     """

@@ -90,12 +90,16 @@ def _leave_thread_pools() -> None:
 
 def _make_daemon(thread: Any) -> None:
     thread._daemonic = True
-    if sys.version_info >= (3, 14):
-        thread._os_thread_handle._set_done()
-    elif sys.version_info >= (3, 13):
-        thread._handle._set_done()
+    if sys.version_info >= (3, 13):
+        threading._thread_shutdown = _join_non_daemons  # the original has a list of its own, in C
     else:
         threading._shutdown_locks.discard(thread._tstate_lock)  # type: ignore[attr-defined]
+
+
+def _join_non_daemons() -> None:
+    while others := [one for one in threading.enumerate() if not one.daemon and one.is_alive()]:
+        # The main thread, on which this runs, already counts as ended.
+        others[0].join()
 
 
 def _thread_queues() -> Any:

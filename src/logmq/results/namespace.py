@@ -143,6 +143,7 @@ class Namespace:
             valid = _NOT_IN_TOPICS.sub("_", name)[:_PART_SIZE_MAX]
             digest = "" if valid == name else "-" + hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:16]
             topic = self._topics[key] = self.log.topic(f"{full.removesuffix(name)}{valid}{digest}")
+            topic._is_internal = kind != "queue"
         return topic
 
     def ensure_topic(

@@ -75,6 +75,7 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
 class JobHandle(ABC):
     """Makes the jobs that the program sees, and passes their outcomes on."""
 
+    group: str
     raise_errors: bool
 
     @abstractmethod
@@ -113,6 +114,7 @@ class WorkerHandle(JobHandle):
     ) -> None:
         """`call_soon` reaches the worker's loop from any thread, and raises ClientClosed if it cannot."""
         self.worker = worker
+        self.group = worker.plan.group
         self.call_soon = call_soon
         self.raise_errors = checked(raise_errors, bool, "raise_errors")
 

@@ -55,6 +55,9 @@ class JobOptions(NamedTuple):
 class TopicHandle(Generic[T]):
     """A topic's name and type."""
 
+    _is_internal = False
+    """Whether a backend uses it for its own state, such as results and heartbeats. That traffic is not traced."""
+
     def __init__(self, name: str, kind: object, now_ms: Callable[[], int]) -> None:
         self._codec = ValueCodec(name, kind, now_ms)
 

@@ -7,7 +7,7 @@ has answered them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from secrets import randbits
 
 from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
@@ -55,6 +55,8 @@ class JobWorker:
         """If set, it says how many jobs a request with outcomes takes into `stock`, instead of `plan.prefetch`."""
         self.on_change: Callable[[], None] | None = None
         """Called when the broker has answered, and when the worker stops."""
+        self.gather: Callable[[], Awaitable[None]] | None = None
+        """Awaited before outcomes are sent, so that more of them can join the request."""
         self._cluster = cluster
         self.links = links
         links.held_tokens = self.state.held_tokens
@@ -234,7 +236,10 @@ class JobWorker:
             self._sending.add_done_callback(lambda _: self._changes.notify())
 
     async def _send_all(self) -> None:
-        while batch := self.state.pending[:_ACKS_MAX]:
+        while self.state.pending:
+            if self.gather is not None:
+                await self.gather()
+            batch = self.state.pending[:_ACKS_MAX]
             try:
                 await self._send(batch)
             except LogMQError as error:
@@ -343,7 +348,8 @@ class JobWorker:
             self.on_change()
         if self.state.is_stopped and not (self.state.held or self.state.pending or self._polls) and not self._has_ended:
             self._has_ended = True
-            self.capacity = self.on_change = None  # they refer to the client, which must be free to close itself
+            # These refer to the client, which must be free to close itself.
+            self.capacity = self.on_change = self.gather = None
             self._on_end(self)
             if self.state.lock_ms != _NEVER:
                 self._keep_locks(self, 0)

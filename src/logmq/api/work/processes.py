@@ -28,6 +28,7 @@ from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.reasons import with_stack
 from logmq.api.jobs.state import Hold
 from logmq.api.session.runner import SessionThread
+from logmq.api.tasks import Changes
 from logmq.api.work import lifeline
 from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.child import SIZE, Acknowledge, ChildPlan, Ended, Ready, Retiring, framed, main
@@ -55,6 +56,8 @@ _DUMP_S = 0.5
 """How long a child has to write its stack at the time limit."""
 _UNKILLABLE_S = 30.0
 """After this, an overdue job is retried although its process still exists, as it may on a hung file system."""
+_GATHER_S = 0.001
+"""While jobs take less than this, outcomes wait so long for those of the other children, to share one fsync."""
 _KILLED_STARTS_MAX = 5
 _SPAWN_ADVICE = (
     "unless processes are forked, the handler and the topic's type must be defined at the top level of a module,"
@@ -68,6 +71,7 @@ class _Child(asyncio.Protocol):
     def __init__(self, plan: ChildPlan, on_message: Callable[[_Child, object], None]) -> None:
         """Start it. Raises: TypeError, OSError."""
         self.hold: Hold | None = None
+        self.job_began_s = 0.0
         self.has_started = False
         self.is_overdue = False
         self.kill_at_s = inf
@@ -167,6 +171,9 @@ class ProcessExecutor(BlockingExecutor):
         self._idle: list[_Child] = []
         self._busy: dict[Hold, _Child] = {}
         self._confirming = Tasks()
+        self._are_jobs_quick = False
+        self._all_ended = Changes()
+        self._handle.worker.gather = self._gather
 
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
@@ -314,6 +321,7 @@ class ProcessExecutor(BlockingExecutor):
             return
         child = self._busy[hold] = self._idle.pop()
         child.hold = hold
+        child.job_began_s = monotonic()
         child.send(hold)
         self._dispatcher.start_time_limit(hold)
 
@@ -355,6 +363,21 @@ class ProcessExecutor(BlockingExecutor):
         if ended.failure is not None:
             self._report(hold, ended.failure.error())
         self._dispatcher.finish(hold.decide(Outcome.DONE))
+
+        self._are_jobs_quick = monotonic() - child.job_began_s < _GATHER_S
+        if not self._expects_outcome():
+            self._all_ended.notify()
+
+    async def _gather(self) -> None:
+        if self._expects_outcome():
+            await self._all_ended.wait(_GATHER_S)
+
+    def _expects_outcome(self) -> bool:
+        """Whether the job that has started last is likely to end in a moment."""
+        if not (self._are_jobs_quick and self._busy):
+            return False
+        hold, child = next(reversed(self._busy.items()))
+        return hold.ack is None and monotonic() - child.job_began_s < _GATHER_S
 
     def _report(self, hold: Hold, error: BaseException) -> None:
         with sentry.job_scope(hold):

@@ -43,6 +43,8 @@ def delayed_jobs(run: Run) -> Rows:
 
 
 def priorities(run: Run) -> Rows:
-    for title, measure in (("one urgent job behind them", urgent_job), ("random priorities", mixed_jobs)):
+    for title, count, priority in (("500,000 at priority -10", 500_000, -10), ("10 million at 0", 10_000_000, 0)):
         with run.temporary() as directory:
-            yield from column(title, measure(directory, run.count(1_000_000, 4000)))
+            yield from column(title, urgent_job(directory, run.count(count, 4000), priority))
+    with run.temporary() as directory:
+        yield from column("a million, random priorities", mixed_jobs(directory, run.count(1_000_000, 4000)))

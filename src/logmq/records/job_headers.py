@@ -29,6 +29,8 @@ _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
 _PREFIX = b"logmq-job-"
 _PRIORITY_NAME = PRIORITY.encode()
+_STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08....)")
+"""In a record, the name is followed by the length of the value as a zigzag varint."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
 _DUE_MIN_MS = 10**11
 """March 1973. A smaller number is almost certainly in seconds."""
@@ -41,9 +43,28 @@ def may_have_job_headers(body: bytes) -> bool:
     return body.rfind(_PREFIX) >= 0  # twice as fast as searching forwards
 
 
-def may_have_priorities(body: bytes) -> bool:
-    """A quick test of uncompressed records: False if none of them has a priority."""
-    return body.rfind(_PRIORITY_NAME) >= 0
+def may_have_dedup_ids(body: bytes) -> bool:
+    """A quick test of uncompressed records: False if none of them has a deduplication id."""
+    return body.rfind(DEDUP_ID.encode()) >= 0
+
+
+def priorities_in(body: bytes, record_count: int) -> set[int]:
+    """The priorities of uncompressed records, without decoding them. A value that looks like a header counts, too."""
+    first = _STORED_PRIORITY.search(body)
+    if first is None:
+        return {0}
+    count = body.count(_PRIORITY_NAME)
+    headers = {first[0]}
+    if body.count(first[0]) < count:
+        headers = {match[0] for match in _STORED_PRIORITY.finditer(body)}
+
+    priorities = set() if count == record_count else {0}
+    for header in headers:
+        try:
+            priorities.add(_parse_priority(header[len(_PRIORITY_NAME) + 1 :]))
+        except InvalidJobHeader:
+            priorities.add(0)
+    return priorities
 
 
 def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None, int]:

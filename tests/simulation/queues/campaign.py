@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -17,7 +17,7 @@ from tests.simulation.queues.clients import GROUP, TOPIC, Clients, SteppingClock
 from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues import job_list, queue, state_log
+from logmq.broker.queues import intake, job_list, lookahead, queue, scanning, state_log, stretches
 from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError
 from logmq.model import QUEUES_TOPIC, TopicPartition
@@ -35,12 +35,26 @@ _LIFE_COUNT = 6
 
 
 @contextmanager
-def _small_limits(random: Random) -> Iterator[None]:
+def _small_limits(random: Random, has_backlog: bool) -> Iterator[None]:
     """So that snapshots are frequent and take several appends, and lists have several blocks."""
     queue.RANDOM.seed(random.random())
     with (
         patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
         patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),
+        _short_read_ahead(random) if has_backlog else nullcontext(),
+    ):
+        yield
+
+
+@contextmanager
+def _short_read_ahead(random: Random) -> Iterator[None]:
+    """So that most jobs stay on disk, and urgent ones are read out of turn."""
+    catch_up_s = random.choice([0, 3, 3])
+    with (
+        patch.multiple(intake, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1, QUEUE_CATCH_UP_S=catch_up_s),
+        patch.multiple(lookahead, READ_SIZE=random.choice([1, 1000]), _GAPS_MAX=random.choice([2, 50])),
+        patch.multiple(scanning, _STEP_COUNT=random.choice([2, 500])),
+        patch.multiple(stretches, _COUNT_MAX=random.choice([5, 1000])),
     ):
         yield
 
@@ -56,9 +70,9 @@ async def _maintain(stores: Callable[[], list[LogStore]]) -> None:
 class _Machine:
     """Each life of its broker has an event loop of its own, which ends when the power is cut."""
 
-    def __init__(self, random: Random, directory: Path, loss: str | None) -> None:
+    def __init__(self, random: Random, directory: Path, loss: str | None, has_backlog: bool) -> None:
         self.clock = SteppingClock()
-        self.clients = Clients(random, self.clock, lambda: self._broker)
+        self.clients = Clients(random, self.clock, lambda: self._broker, has_backlog)
         self.problems: list[str] = []
         self._random = random
         self._directory = directory
@@ -144,20 +158,22 @@ def _base(name: str) -> int:
     return int(name.removesuffix(".log").partition("+")[2] or 0)
 
 
-def run_single(seed: int, directory: Path, loss: str | None = None) -> tuple[JobHistory, list[str]]:
+def run_single(
+    seed: int, directory: Path, loss: str | None = None, *, has_backlog: bool = False
+) -> tuple[JobHistory, list[str]]:
     """The history, and the problems that the queue reported at its starts."""
     random = Random(seed)
-    with _small_limits(random):
-        machine = _Machine(random, directory, loss)
+    with _small_limits(random, has_backlog):
+        machine = _Machine(random, directory, loss, has_backlog)
         machine.run()
     return machine.clients.history, machine.problems
 
 
-def run_cluster(seed: int, directory: Path) -> JobHistory:
+def run_cluster(seed: int, directory: Path, *, has_backlog: bool = False) -> JobHistory:
     """Brokers are stopped, or cut off and replaced while their clients go on asking them."""
     random = Random(seed)
     cluster = Cluster(random, directory)
-    clients = Clients(random, SteppingClock(), lambda: random.choice(cluster.servers).broker)
+    clients = Clients(random, SteppingClock(), lambda: random.choice(cluster.servers).broker, has_backlog)
 
     async def main() -> None:
         await cluster.start()
@@ -177,6 +193,6 @@ def run_cluster(seed: int, directory: Path) -> JobHistory:
         await clients.finish()
         assert not any(task.exception() for task in tasks if task.done())
 
-    with _small_limits(random):
+    with _small_limits(random, has_backlog):
         scheduler.run(main(), random)
     return clients.history

@@ -51,9 +51,13 @@ class Plan:
     is_ordered: bool
     running_max: int | None
     """The jobs of a queue with such a limit also have priorities."""
+    has_backlog: bool = False
+    """Whether jobs come faster than they are done, in batches that mostly have a single priority."""
 
     @classmethod
-    def of(cls, random: Random) -> Plan:
+    def of(cls, random: Random, has_backlog: bool) -> Plan:
+        if has_backlog:
+            return cls(random.choice(["batch", "compacted"]), random.random() < 0.15, 3, has_backlog)
         kind = random.choice(["plain", "batch", "batch", "compacted"])
         return cls(kind, kind != "plain" and random.random() < 0.4, random.choice([None, None, 3]))
 
@@ -69,8 +73,10 @@ async def attempt() -> AsyncIterator[None]:
 
 
 class Clients:
-    def __init__(self, random: Random, clock: SteppingClock, choose: Callable[[], BrokerCore]) -> None:
-        self.plan = Plan.of(random)
+    def __init__(
+        self, random: Random, clock: SteppingClock, choose: Callable[[], BrokerCore], has_backlog: bool
+    ) -> None:
+        self.plan = Plan.of(random, has_backlog)
         self.history = JobHistory(self.plan.running_max)
         self.is_calm = False
         """Whether the clients only finish what is left."""
@@ -112,7 +118,8 @@ class Clients:
     async def _produce(self, index: int) -> None:
         partition, random = TopicPartition(TOPIC, index), self._random
         while not self.is_calm:
-            await asyncio.sleep(random.uniform(0, 1.0 if self.plan.is_ordered or self.plan.running_max else 0.4))
+            is_slow = (self.plan.is_ordered or self.plan.running_max) and not self.plan.has_backlog
+            await asyncio.sleep(random.uniform(0, 1.0 if is_slow else 0.4))
             given = [self._new_job(index) for _ in range(random.choice([1, 1, 4]))]
             async with attempt():
                 if self.plan.kind != "plain" and random.random() < 0.05:
@@ -136,7 +143,9 @@ class Clients:
             headers.append((DUE, b"%d" % self._due_ms[value]))
         if random.random() < 0.2:
             headers.append((DEDUP_ID, value))
-        if self.plan.running_max is not None and self._count % 3:
+        if self.plan.has_backlog:
+            headers.append((PRIORITY, b"%d" % (self._count // 8 % 5 - 2)))
+        elif self.plan.running_max is not None and self._count % 3:
             headers.append((PRIORITY, b"%d" % (self._count % 5 - 2)))
         return Content(value, b"%d/%d" % (index, random.randrange(6)), tuple(headers))
 

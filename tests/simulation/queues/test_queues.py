@@ -49,6 +49,18 @@ def test_failovers_lose_no_job_and_repeat_no_confirmed_one(tmp_path: Path, seed:
     assert len(history.sent) > 30
 
 
+@pytest.mark.parametrize("seed", more_at_length(1, 100))
+@pytest.mark.parametrize("fault", ["power cuts", "lost state", "failovers"])
+@pytest.mark.slow
+def test_a_backlog_that_urgent_jobs_overtake_is_done_once(tmp_path: Path, fault: str, seed: int) -> None:
+    if fault == "failovers":
+        history = run_cluster(seed, tmp_path, has_backlog=True)
+    else:
+        loss = LOSSES[seed % len(LOSSES)] if fault == "lost state" else None
+        history, _ = run_single(seed, tmp_path, loss, has_backlog=True)
+    assert history.anomalies() == []
+
+
 # -- planted bugs ------------------------------------------------------------------------------------------------------
 
 
@@ -69,6 +81,14 @@ def dead_letters_without_a_producer(patch: Patch) -> None:
 def a_snapshot_without_delayed_jobs(patch: Patch) -> None:
     def snapshot(self: QueueState) -> Any:
         return [replace(row, delayed=b"") if isinstance(row, Scanned) else row for row in original(self)]
+
+    original = QueueState.snapshot
+    patch.setattr(QueueState, "snapshot", snapshot)
+
+
+def a_snapshot_without_gaps(patch: Patch) -> None:
+    def snapshot(self: QueueState) -> Any:
+        return [replace(row, gaps=None) if isinstance(row, Scanned) else row for row in original(self)]
 
     original = QueueState.snapshot
     patch.setattr(QueueState, "snapshot", snapshot)
@@ -118,6 +138,10 @@ def power_cuts(seed: int, directory: Path) -> list[str]:
     return run_single(seed, directory)[0].anomalies()
 
 
+def backlog(seed: int, directory: Path) -> list[str]:
+    return run_single(seed, directory, has_backlog=True)[0].anomalies()
+
+
 def empty_log(seed: int, directory: Path) -> list[str]:
     return run_single(seed, directory, "empty log")[0].anomalies()
 
@@ -130,6 +154,7 @@ PLANTED = [
     (confirmed_before_it_is_stored, power_cuts, "repeated", 0),
     (dead_letters_without_a_producer, power_cuts, "dead twice", 2),
     (a_snapshot_without_delayed_jobs, power_cuts, "skipped", 1),
+    (a_snapshot_without_gaps, backlog, "skipped", 0),
     (half_a_snapshot_counts, power_cuts, ("skipped", "repeated"), 3),
     (retention_does_not_wait, power_cuts, "skipped", 0),
     (keys_in_any_order, power_cuts, "out of order", 1),

@@ -17,7 +17,7 @@ workers and tools send and receive.
     queue.py         one queue at work: locks, acknowledgements, back-off, timers
     rate.py          limits the jobs that start per second
     intake.py        reads new messages into a queue: due times, priorities and duplicates
-    lookahead.py     searches the messages that it has not read for priorities
+    lookahead.py     searches the messages that it has not read for priorities, and chooses what to read first
     backlog.py       counts the messages that it has not read
     held_back.py     the jobs behind an open transaction
     isolation.py     hides aborted messages that were read ahead uncommitted
@@ -36,6 +36,7 @@ workers and tools send and receive.
     state.py         the durable state and its changes, without I/O
     job_list.py      millions of jobs in little memory
     ranked_list.py   ready jobs by priority
+    stretches.py     the priorities of the messages that were searched
     dedup_ids.py     the deduplication ids that were seen lately
     state_log.py     stores the changes, and snapshots
 """

@@ -86,13 +86,14 @@ def report(served: ServedQueue) -> QueueReport:
         version=queue.state.version,
         paused=queue.state.is_paused,
         rate_limit=queue.settings.rate_max,
-        priorities=_ready_by_priority(partitions),
+        priorities=_ready_by_priority(served, partitions),
     )
 
 
-def _ready_by_priority(partitions: list[PartitionState]) -> dict[int, int]:
+def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:
     counts = Counter[int]()
-    for jobs in partitions:
+    for index, jobs in enumerate(partitions):
+        counts.update(served.intake.backlog.count_by_priority(index))
         if isinstance(jobs.ready, RankedList):
             counts.update(jobs.ready.counts())
     return {priority: count for priority, count in sorted(counts.items(), reverse=True) if priority}
@@ -308,7 +309,12 @@ def _last_offsets(
     """For each partition, the offset up to which the queue has to know the messages before it changes these jobs."""
     indexes = range(served.queue.topic().partition_count)
     if ids is not None:
-        return {index: offset for index, offset in sorted(ids) if index in indexes}
+        partitions = served.queue.state.partitions
+        return {
+            index: offset
+            for index, offset in sorted(ids)
+            if index in indexes and not partitions[index].has_read(offset)
+        }
     if action == _RETRIED or set(states) == {JobState.DEAD}:
         return {}
     return {index: bounds.high_watermark - 1 for index in indexes if (bounds := served.intake.backlog.bounds(index))}

@@ -5,8 +5,10 @@ That is not the difference of two offsets if they count bytes, or if compaction 
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 from functools import cache, partial
+from itertools import chain
 
 from logmq.broker.queues.queue import Queue
 from logmq.broker.queues.reading import Window
@@ -53,8 +55,18 @@ class Backlog:
         if not length and not jobs.gaps:
             return 0
         density = self._densities.get(index, 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1)
-        damaged = max(1, round(density * sum([end - start for start, end in jobs.gaps]))) if jobs.gaps else 0
-        return damaged + max(0, round(density * length) - (0 if bounds is None else self._cancelled(index, bounds)))
+        count = round(density * (length + jobs.gaps_length))
+        if bounds is not None:
+            count -= self._cancelled(index, bounds)
+        return max(count, 1 if jobs.gaps else 0)
+
+    def count_by_priority(self, index: int) -> Counter[int]:
+        """About how many unread messages have each priority. Stretches with mixed priorities are left out."""
+        counts = Counter[int]()
+        for stretch in self._queue.state.partitions[index].stretches:
+            if stretch.lowest == stretch.highest:
+                counts[stretch.highest] += round(stretch.length * self._densities.get(index, 1))
+        return counts
 
     def _cancelled(self, index: int, bounds: Bounds) -> int:
         return self._queue.state.partitions[index].cancelled.count_in(0, self.end_of(bounds))
@@ -79,7 +91,7 @@ class Backlog:
             if (
                 (again or index not in self._densities)
                 and (bounds := self.bounds(index))
-                and self._length(index, bounds)
+                and (self._length(index, bounds) or self._queue.state.partitions[index].stretches)
             ):
                 with suppress(LogMQError):  # then the estimate stays as it is
                     self._densities[index] = await self._measured(topic, index, counter)
@@ -87,14 +99,23 @@ class Backlog:
     async def _measured(self, topic: TopicMetadata, index: int, counter: RecordCounter) -> float:
         partition = TopicPartition(topic.name, index)
         uncommitted = self._queue.settings.reads_uncommitted
-        cursor = self._queue.state.partitions[index].cursor
+        jobs = self._queue.state.partitions[index]
+        gaps = jobs.gaps if jobs.stretches else []  # otherwise they are damaged
+        start = jobs.stretches[0].start if jobs.stretches else jobs.cursor
+        edges = [*chain(*gaps), jobs.cursor]
         if topic.format is Format.BATCH and not uncommitted:
             for snapshot in (await take_snapshots(self._logs, [partition])).values():
-                count = await counter.count(snapshot, cursor)
-                if count.exact:
-                    return count.value / max(1, snapshot.bounds.lag(cursor))
+                counts = [await counter.count(snapshot, edge) for edge in edges]
+                if all(count.exact for count in counts):
+                    length = _unread_part([snapshot.bounds.lag(edge) for edge in edges])
+                    return _unread_part([count.value for count in counts]) / max(1, length)
         reader = self._queue.context.reader
-        return _density(await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted), cursor)
+        return _density(await reader.read(topic, index, start, READ_SIZE, uncommitted=uncommitted), start)
+
+
+def _unread_part(amounts: list[int]) -> int:
+    """`amounts` has what follows the start and the end of each gap, and lastly what follows the cursor."""
+    return sum(amounts[::2]) - sum(amounts[1::2])
 
 
 def _density(window: Window, offset: int) -> float:

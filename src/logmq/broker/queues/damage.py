@@ -38,16 +38,20 @@ class Damage:
         """The known unreadable range that has this offset."""
         return next((one for one in self._ranges.get(index, ()) if one.start <= offset < one.end), None)
 
-    def unread(self, index: int) -> Range:
-        """What the queue should read next: a part of a gap that may be readable, or else all from the cursor on."""
+    def affects(self, index: int) -> bool:
+        """Whether a partition is known to have unreadable ranges."""
+        return bool(self._ranges.get(index))
+
+    def unread(self, index: int, first: int = 0) -> Range:
+        """The next unread range from `first` on: a part of a gap that may be readable, or else all after the cursor."""
         jobs = self._partitions[index]
         for start, end in jobs.gaps:
-            offset = start
+            offset = max(start, first)
             while offset < end and (damaged := self.around(index, offset)) is not None:
                 offset = damaged.end
             if offset < end:
                 return Range(offset, end)
-        return Range(jobs.cursor, NEVER)
+        return Range(max(jobs.cursor, first), NEVER)
 
     def report(self) -> None:
         """Show a problem for as long as any unfinished job is affected."""

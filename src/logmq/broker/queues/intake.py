@@ -1,15 +1,15 @@
 """Reads new messages into a queue, and decides for each whether it is ready, delayed or a duplicate.
 
 A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
-while enough jobs are ready, so a long backlog stays on disk, unless it has priorities.
+while enough jobs are ready, so a long backlog stays on disk. Only its urgent parts are read out of turn.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
+from collections import defaultdict, deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from contextlib import asynccontextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from logmq.broker.queues.backlog import Backlog
 from logmq.broker.queues.damage import Damage
 from logmq.broker.queues.held_back import HeldBack
 from logmq.broker.queues.isolation import Isolation
-from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.job_list import Columns
 from logmq.broker.queues.key_order import KeyOrder
 from logmq.broker.queues.lookahead import Lookahead
 from logmq.broker.queues.queue import Queue
@@ -50,9 +50,16 @@ _READ_AHEAD_MIN = 1_000
 _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
 """While no worker waits, a queue reads new messages this often, rather than after every commit."""
+_CATCH_UP_TURN_S = 0.05
+"""How long the search for priorities keeps the lock if no worker waits for it."""
 _KEYS_AT_ONCE = 500
 _IDS_AT_ONCE = 20_000
 """Deduplication ids that are forgotten in one step."""
+
+
+def _is_worth_a_read(window: Window, count: int) -> bool:
+    """Whether decoding so many messages takes longer than splitting their batch, which the next read has to repeat."""
+    return all(header.record_count <= 10 * count for _, header in window.headers)
 
 
 class Intake:
@@ -66,9 +73,13 @@ class Intake:
         self.backlog = Backlog(queue)
         self.held_back = HeldBack(queue, self.backlog)
         self.isolation = Isolation(queue, self.backlog)
-        self._lookahead = Lookahead(queue)
+        self._lookahead = Lookahead(queue, damage)
         self._catch_up_end_s: float | None = None
         """Until when workers wait for the priorities in the backlog; None if all were known at the last request."""
+        self._catching_up: asyncio.Task[None] | None = None
+        """Looks for those priorities while no worker waits for them."""
+        self._catch_up_count = 0
+        """The calls of `_catch_up` that have the lock or wait for it."""
         self._queue = queue
         self._damage = damage
         self._state = queue.state
@@ -85,6 +96,8 @@ class Intake:
     def close(self) -> None:
         """Stop following the topic."""
         self._task.cancel()
+        if self._catching_up is not None:
+            self._catching_up.cancel()
 
     # -- where the partitions stand ----------------------------------------------------------------------------------
 
@@ -111,11 +124,6 @@ class Intake:
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
         """The partitions in which the queue reads ahead."""
         return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
-
-    def _followed(self, topic: TopicMetadata) -> list[int]:
-        """The partitions that are read in the background."""
-        indexes = range(topic.partition_count)
-        return [index for index in indexes if self._has_capacity(topic, index) or self._lookahead.must_read(index)]
 
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         jobs = self._state.partitions[index]
@@ -162,51 +170,86 @@ class Intake:
             if behind:
                 await asyncio.sleep(0)
 
-    async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None) -> None:
-        """Read the messages so far that may be more urgent than the ready jobs. Raises: as `fill`.
+    async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None, count: int) -> None:
+        """Read the messages so far that may be among the `count` most urgent jobs. Raises: as `fill`.
 
-        If that takes long, it stops. Later calls then only search one more chunk, until the queue has caught up.
+        If that takes long, it continues in the background. Later calls do not wait until the queue has caught up.
         """
         if not self._logs.alone and (self._state.has_priorities or self._has_backlog(topic)):
             await self.refresh()
         elif self._watch is not None and len(self._watch[1]) == topic.partition_count:
             self._catch_up_end_s = None
             return
-        lookahead = self._lookahead
-        now_s = self._clock.monotonic()
-        ends = {}
-        for index in range(topic.partition_count) if partitions is None else partitions:
-            if (bounds := self.backlog.bounds(index)) and lookahead.position(index) < self.backlog.end_of(bounds):
-                ends[index] = self.backlog.end_of(bounds)
-        end_s = self._catch_up_end_s = self._catch_up_end_s or now_s + QUEUE_CATCH_UP_S
-        while ends:
-            for index, end in list(ends.items()):
-                if not await self._catch_up(index, end, may_read=self._clock.monotonic() < end_s):
-                    del ends[index]
-            if ends and self._clock.monotonic() >= end_s:
-                self.watch_again()
+        if ends := self._to_catch_up(range(topic.partition_count) if partitions is None else partitions, count):
+            now_s = self._clock.monotonic()
+            end_s = self._catch_up_end_s = self._catch_up_end_s or now_s + QUEUE_CATCH_UP_S
+            if now_s >= end_s or not await self._catch_up(ends, count, end_s):
+                self._start_catching_up()
                 return
         self._catch_up_end_s = None
 
     def _has_backlog(self, topic: TopicMetadata) -> bool:
         return len(self._with_capacity(topic)) < topic.partition_count
 
-    async def _catch_up(self, index: int, end: int, *, may_read: bool) -> bool:
-        """Read or search one chunk. Returns whether there is more to do before the offset `end`."""
+    def _to_catch_up(self, indexes: Collection[int], count: int) -> dict[int, int]:
+        """The ends of those partitions that have messages to search, or urgent ones to read."""
         lookahead = self._lookahead
-        start = self._position(index)
-        if not lookahead.must_read(index):
-            start = lookahead.position(index)
-            await lookahead.search(index, end)
-            has_advanced = lookahead.position(index) != start or lookahead.must_read(index)
-        elif may_read:
-            await self._read([index])
-            has_advanced = self._position(index) != start
-        else:
-            return True
-        if has_more := has_advanced and lookahead.position(index) < end:
-            await asyncio.sleep(0)
-        return has_more
+        ends = {}
+        for index in indexes:
+            if bounds := self.backlog.bounds(index):
+                end = self.backlog.end_of(bounds)
+                is_searched = lookahead.position(index) >= end
+                has_stretches = bool(self._state.partitions[index].stretches)
+                if not is_searched or (has_stretches and lookahead.urgent_range(index, end, count)):
+                    ends[index] = end
+        return ends
+
+    async def _catch_up(self, ends: dict[int, int], count: int, end_s: float) -> bool:
+        """Search partitions in turns, and read what is urgent. Returns whether it was done by the time `end_s`."""
+        failure = None
+        turns = deque(ends)
+        async with self._lock_urgently():  # throughout, since reading ahead would take most of the time otherwise
+            while turns:
+                index = turns.popleft()
+                try:
+                    if await self._catch_up_chunk(index, ends[index], count):
+                        turns.append(index)
+                        await asyncio.sleep(0)
+                        if self._clock.monotonic() >= end_s:
+                            break
+                except READ_FAILURES as error:
+                    failure = error
+        self._queue.wake()
+        if failure is not None and not turns:
+            raise failure
+        return not turns
+
+    @asynccontextmanager
+    async def _lock_urgently(self) -> AsyncIterator[None]:
+        """Hold the lock, and ask `_read` to release it soon. Decoding a compressed chunk can take seconds."""
+        self._catch_up_count += 1
+        try:
+            async with self.lock:
+                yield
+        finally:
+            self._catch_up_count -= 1
+
+    def _should_give_way(self) -> bool:
+        """Only with priorities does catching up read the partitions that `_read` then leaves out."""
+        return self._catch_up_count > 0 and self._state.has_priorities
+
+    async def _catch_up_chunk(self, index: int, end: int, count: int) -> bool:
+        """Search or read one chunk before the offset `end`. Returns whether it got any further."""
+        lookahead = self._lookahead
+        if (start := lookahead.position(index)) < end:
+            await lookahead.search(index)
+            return lookahead.position(index) != start
+        if (unread := lookahead.urgent_range(index, end, count)) is None:
+            return False
+        await self._read_chunk(
+            self._queue.topic(), index, unread, lambda: not lookahead.urgent_range(index, end, count)
+        )
+        return self._damage.unread(index, unread.start).start != unread.start
 
     async def read_ahead(self) -> None:
         """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
@@ -253,9 +296,13 @@ class Intake:
                     for index, jobs in self._state.partitions.items():
                         queue.order[index].note_unread(0, jobs.cursor)
                 for index, order in (queue.order or {}).items():
-                    if order.unread is not None:
+                    if order.unread is None:
+                        continue
+                    if self.can_read(index, self._state.partitions[index].cursor - 1):  # a gap may have any key
+                        await self._read_chunk(queue.topic(), index, self._damage.unread(index), lambda: False)
+                    else:
                         await self._read_some_keys(index, order, order.unread, read_messages)
-                        break
+                    break
             await asyncio.sleep(0)
 
     async def _read_some_keys(self, index: int, order: KeyOrder, unread: Range, read_messages: ReadMessages) -> None:
@@ -287,7 +334,7 @@ class Intake:
         read_s = float("-inf")
         while True:
             try:
-                indexes = self._followed(self._queue.topic())
+                indexes = self._with_capacity(self._queue.topic())
                 if not self._behind(indexes):
                     if not await self._wait(indexes):
                         continue
@@ -304,9 +351,23 @@ class Intake:
             except LogMQError:
                 await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
 
+    def _start_catching_up(self) -> None:
+        if self._catching_up is None or self._catching_up.done():
+            self._catching_up = asyncio.ensure_future(self._catch_up_alone())
+
+    async def _catch_up_alone(self) -> None:
+        with suppress(LogMQError):  # a worker that asks gets the error itself
+            topic = self._queue.topic()
+            with suppress(PartitionUnreadable):
+                await self.refresh()
+            while ends := self._to_catch_up(range(topic.partition_count), 1):
+                if await self._catch_up(ends, 1, self._clock.monotonic() + _CATCH_UP_TURN_S):
+                    break
+            self._catch_up_end_s = None
+
     async def _wait(self, indexes: list[int], timeout_s: float | None = None) -> bool:
         """Wait for new messages in these partitions. Returns False after the timeout or an interruption."""
-        cursors = {self.backlog.partition(index): self._state.partitions[index].cursor for index in indexes}
+        cursors = {self.backlog.partition(index): self._position(index) for index in indexes}
         uncommitted = self._queue.settings.reads_uncommitted
         try:
             async with asyncio.timeout(timeout_s) as timeout:
@@ -325,7 +386,7 @@ class Intake:
         """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
         topic = self._queue.topic()
         uncommitted = self._queue.settings.reads_uncommitted
-        if self._watch is not None and self._watch[1:] != (self._followed(topic), uncommitted):
+        if self._watch is not None and self._watch[1:] != (self._with_capacity(topic), uncommitted):
             self._interrupt()
 
     def restart(self) -> None:
@@ -333,7 +394,6 @@ class Intake:
         self._arrived_ms.clear()
         self._read_ms.clear()
         self.held_back.forget()
-        self._lookahead.forget()
         self._interrupt()
 
     def _interrupt(self) -> None:
@@ -346,16 +406,19 @@ class Intake:
         topic = self._queue.topic()
         state = self._state
         self.watch_again()
+        if state.has_priorities and self._has_backlog(topic):
+            self._start_catching_up()  # so that little is left to search when a busy worker comes back
         self.held_back.tidy()
         self.isolation.release()
         for index, jobs in state.partitions.items():
             start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
             self._damage.forget_before(index, start)
             if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
-                before = jobs.waiting_count
+                before = jobs.waiting_count + jobs.gaps_length
                 self._queue.log.change(Purged(state.number, index, start))
                 self._queue.forget_order()
-                self.report_lost(before - jobs.waiting_count, f"partition {index} was cut off at offset {start}")
+                after = jobs.waiting_count + jobs.gaps_length
+                self.report_lost(before - after, f"partition {index} was cut off at offset {start}")
         self._damage.report()
         self._forget_old_ids(topic, _IDS_AT_ONCE)
 
@@ -384,9 +447,13 @@ class Intake:
             behind = self._behind(indexes)
             prefetcher = Prefetcher(self._logs.records, behind, self._planned)
             for number, index in enumerate(behind):
+                if number and self._catch_up_count and self._should_give_way():
+                    break
                 try:
                     await prefetcher.before(number)
-                    await self._read_chunk(self._queue.topic(), index)
+                    await self._read_chunk(
+                        self._queue.topic(), index, self._damage.unread(index), self._should_give_way
+                    )
                 except READ_FAILURES as error:
                     failure = error
         self._queue.wake()
@@ -396,11 +463,11 @@ class Intake:
     def _planned(self, index: int) -> PlannedRead:
         return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)
 
-    async def _read_chunk(self, topic: TopicMetadata, index: int) -> None:
+    async def _read_chunk(self, topic: TopicMetadata, index: int, unread: Range, may_stop: Callable[[], bool]) -> None:
+        """Read the first chunk of a range. If that takes several steps, `may_stop` is asked between them."""
         queue = self._queue
         jobs = self._state.partitions[index]
         bounds = self.backlog.bounds(index)
-        unread = self._damage.unread(index)
         reader = queue.context.reader
         cursor = unread.start
         uncommitted = queue.settings.reads_uncommitted
@@ -417,28 +484,31 @@ class Intake:
         self.backlog.note_read(index, window)
         if uncommitted:
             self.isolation.note_uncommitted(index, window)
+        is_in_turn = not jobs.stretches or cursor == self._position(index)
         was_empty = not jobs.ready.count
+        anchors = self._anchors(index, window, bounds)
         async for found, next_offset in scan(window, unread, needs_keys=queue.order is not None):
             queue.topic()  # it may have been replaced while it was read
             end = max(cursor, next_offset)
             if end == cursor and bounds is not None and topic.format is Format.PLAIN:
                 end = max(cursor, self.backlog.end_of(bounds))  # the cursor was set into the middle of the last frame
-            anchors = self._anchors(index, window, bounds) if next_offset == window.chunk.next_offset else None
             id_count = len(self._state.dedup_ids)
-            self._enter(self._progress(index, unread, end, anchors), found)
+            self._enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
             if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
                 self._forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
+            if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
+                break
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
     def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> Scanned:
         """The row, still without jobs, for having read a range up to `end`."""
         jobs = self._state.partitions[index]
-        if unread.end == NEVER:
-            return Scanned(self._state.number, index, end, anchors=anchors)
-        return Scanned(
-            self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, min(end, unread.end))
-        )
+        end = min(end, unread.end)
+        if unread.end <= jobs.cursor:
+            return Scanned(self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, end))
+        gaps = [*jobs.gaps, Range(jobs.cursor, unread.start)] if unread.start > jobs.cursor else None
+        return Scanned(self._state.number, index, end, gaps=gaps, anchors=anchors)
 
     def _skip_damaged(self, index: int, damaged: Range) -> None:
         """Go on after a damaged range, and leave a gap for what has not been read of it."""
@@ -460,7 +530,7 @@ class Intake:
         kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
         return [kept[0] if kept else window.anchor(0) or latest, latest]
 
-    def _enter(self, progress: Scanned, found: list[Found]) -> None:
+    def _enter(self, progress: Scanned, found: list[Found], *, is_in_turn: bool) -> None:  # noqa: PLR0912
         queue = self._queue
         index = progress.partition
         now_ms = self._clock.now_ms()
@@ -469,7 +539,8 @@ class Intake:
         messages = list[Message]()
         ids: dict[bytes, int] = {}
         failed: dict[int, Failure] = {}
-        arrived_ms = earliest_ms = self._arrived_ms.get(index, 0) if progress.gaps is None else 0
+        was_damaged = progress.gaps is not None and not self._state.partitions[index].stretches
+        arrived_ms = earliest_ms = 0 if was_damaged else self._arrived_ms.get(index, 0)
         for item in found:
             if isinstance(item, UnreadableBatch):
                 failed[item.first_offset] = self._failure_of(index, item)
@@ -488,7 +559,8 @@ class Intake:
                     delayed.append(item.first_offset, item.due_ms)
                 else:
                     ready.append(item.first_offset, max(arrived_ms, item.due_ms or 0))
-        self._read_ms[index] = arrived_ms
+        if is_in_turn or ids:  # otherwise earlier messages may still be duplicates of old ids
+            self._read_ms[index] = arrived_ms
         if messages:
             self._join_chains(index, messages)
             priorities = Columns.of([(one.first_offset, one.priority, 0) for one in messages if one.priority])

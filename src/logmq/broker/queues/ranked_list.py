@@ -7,7 +7,7 @@ priority is read. So a queue without priorities runs none of this code.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import chain
 
@@ -30,6 +30,10 @@ class RankedList:
         """The highest priority and its jobs. The list must not be empty."""
         priority = max(self._levels)
         return priority, self._levels[priority]
+
+    def levels(self) -> Mapping[int, JobList]:
+        """The jobs of each priority."""
+        return self._levels
 
     def counts(self) -> dict[int, int]:
         """How many jobs have each priority."""

@@ -93,7 +93,9 @@ class Recovery:
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
         offset = min(jobs.cursor, end)
-        jobs.searched = min(jobs.searched, end)
+        if jobs.stretches and jobs.stretches[-1].end > end:  # other messages will get these offsets
+            jobs.stretches = []
+            self._log.rewrite()
         if jobs.cursor > end:
             self.lost_count += jobs.cursor - end
             self.problems["messages"] = (

@@ -5,18 +5,19 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import suppress
+from functools import reduce
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from logmq.broker.queues.reading import Window
 from logmq.broker.queues.split import Split, body_of, reason_for
 from logmq.broker.queues.state import Range
+from logmq.broker.queues.stretches import Stretch, append_stretch
 from logmq.errors import InvalidJobHeader, UnreadableBatch
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.compression import CannotDecompress
-from logmq.records.job_headers import may_have_job_headers, may_have_priorities, read_job_headers
+from logmq.records.job_headers import may_have_dedup_ids, may_have_job_headers, priorities_in, read_job_headers
 from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _INLINE_COUNT_MAX = 500
@@ -24,6 +25,8 @@ _INLINE_COUNT_MAX = 500
 _STEP_COUNT = 500
 _RUN_COUNT = 200
 """Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
+_STRETCHES_PER_CHUNK = 8
+"""A chunk whose batches differ more often becomes a single stretch."""
 _DUE_MAX_MS = 253_402_300_799_999
 """The end of the year 9999, after which clients cannot show a date."""
 
@@ -66,7 +69,7 @@ Found: TypeAlias = Run | Message | UnreadableBatch
 
 
 async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:
-    """What a chunk has in a range that ends between two batches: in steps, each with the offset after it."""
+    """What a chunk has in a range: in steps, each with the offset after it."""
     items = _examine(window, unread, needs_keys)
     takes_long = _takes_long(window, needs_keys)
     while True:
@@ -78,23 +81,53 @@ async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncItera
         yield found, found[-1].next_offset
 
 
-async def has_priorities(window: Window) -> bool:
-    """Whether any message in a chunk may have a priority."""
-    if may_have_priorities(window.chunk.data):
-        return True
-    compressed = [(position, header) for position, header in window.headers if header.compression]
-    if sum([header.record_count for _, header in compressed]) <= _INLINE_COUNT_MAX:
-        return _have_priorities(window, compressed)
-    return await asyncio.to_thread(_have_priorities, window, compressed)
+async def stretches_of(window: Window, start: int) -> list[Stretch]:
+    """The stretches from an offset to the end of a chunk. No record is decoded."""
+    end = window.chunk.next_offset
+    if end <= start:
+        return []
+    if not window.headers:
+        return [Stretch(start, end, has_ids=False)]
+    compressed_count = sum([header.record_count for _, header in window.headers if header.compression])
+    if not compressed_count:
+        whole = _stretch(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
+        if whole.lowest == whole.highest:
+            return [whole]
+    if compressed_count > _INLINE_COUNT_MAX:
+        return await asyncio.to_thread(_stretches_by_batch, window, start)
+    return _stretches_by_batch(window, start)
 
 
-def _have_priorities(window: Window, compressed: list[tuple[int, BatchHeader]]) -> bool:
-    for position, header in compressed:
-        with suppress(MalformedRecord, CannotDecompress):
-            batch = window.chunk.data[position : position + header.size]
-            if may_have_priorities(body_of(header, batch, DECOMPRESSED_SIZE_MAX)):
-                return True
-    return False
+def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
+    """It may run on any thread."""
+    stretches: list[Stretch] = []
+    for position, header in window.headers:
+        if header.attributes & CONTROL or header.next_offset <= start:
+            continue
+        try:
+            body = body_of(header, window.chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+        except (MalformedRecord, CannotDecompress):
+            body = b""
+        stretch = _stretch(start, header.next_offset, body, header.record_count)
+        if len(stretches) > _STRETCHES_PER_CHUNK:
+            stretches[-1] = stretches[-1].merged(stretch)
+        else:
+            append_stretch(stretches, stretch)
+        start = header.next_offset
+
+    if not stretches:
+        return [Stretch(start, window.chunk.next_offset, has_ids=False)]
+    stretches[-1] = stretches[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
+    if len(stretches) > _STRETCHES_PER_CHUNK:
+        return [reduce(Stretch.merged, stretches)]
+    return stretches
+
+
+def _stretch(start: int, end: int, body: bytes, record_count: int) -> Stretch:
+    if not may_have_job_headers(body):
+        return Stretch(start, end, has_ids=False)
+    priorities = priorities_in(body, record_count)
+    return Stretch(start, end, min(priorities), max(priorities), may_have_dedup_ids(body))
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:
@@ -115,30 +148,32 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
     data = window.chunk.data
     may_need_records = needs_keys or may_have_job_headers(data)
     for position, header in window.headers:
-        if header.attributes & CONTROL or not header.record_count or not cursor < header.next_offset <= end:
-            continue
         first = max(cursor, header.base_offset)
+        stop = min(end, header.next_offset)
+        if header.attributes & CONTROL or not header.record_count or first >= stop:
+            continue
         has_gaps = header.record_count <= header.last_offset_delta
         if may_need_records or has_gaps or header.compression:
             try:
                 body = body_of(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
                 if needs_keys or has_gaps or may_have_job_headers(body):
-                    yield from _messages(Split(header, body), first)
+                    yield from _messages(Split(header, body), first, stop)
                     continue
             except (MalformedRecord, CannotDecompress) as error:
-                yield UnreadableBatch(first, header.next_offset, str(error))
+                yield UnreadableBatch(first, stop, str(error))
                 continue
-        yield from _runs(header, first)
+        yield from _runs(header, first, stop)
 
 
-def _runs(header: BatchHeader, first: int) -> Iterator[Run]:
-    for start in range(first, header.next_offset, _RUN_COUNT):
-        yield Run(range(start, min(start + _RUN_COUNT, header.next_offset)), header.max_timestamp_ms)
+def _runs(header: BatchHeader, first: int, stop: int) -> Iterator[Run]:
+    for start in range(first, stop, _RUN_COUNT):
+        yield Run(range(start, min(start + _RUN_COUNT, stop)), header.max_timestamp_ms)
 
 
-def _messages(split: Split, first: int) -> Iterator[Message]:
-    for start in range(bisect_left(split.offsets, first), len(split.offsets), _STEP_COUNT):
-        part = split.part(list(split.offsets[start : start + _STEP_COUNT]))
+def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
+    offsets = split.offsets[bisect_left(split.offsets, first) : bisect_left(split.offsets, stop)]
+    for start in range(0, len(offsets), _STEP_COUNT):
+        part = split.part(list(offsets[start : start + _STEP_COUNT]))
         batch = part.batch
         malformed = part.malformed
         messages = list(map(_message, decode(batch, len(batch)))) if batch else []

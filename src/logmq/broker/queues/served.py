@@ -96,7 +96,7 @@ class ServedQueue:
                     return
             if topic.format is Format.BATCH and queue.capacity() > 0:
                 try:
-                    await self.intake.find_priorities(topic, partitions)
+                    await self.intake.find_priorities(topic, partitions, handout.count_left)
                 except READ_FAILURES as error:
                     handout.failure = error
             indexes = range(topic.partition_count) if partitions is None else partitions

@@ -1,7 +1,7 @@
 """The durable state of a queue, and the changes to it. This module does no I/O and reads no clock.
 
 In each partition a queue has a cursor. The messages from there on have not been read yet. Every message before it is
-finished, which takes no memory, or in a gap that could not be read, or in exactly one collection of `PartitionState`.
+finished, which takes no memory, or in a gap that is still unread, or in exactly one collection of `PartitionState`.
 
 A running queue and a queue that is being loaded apply the same changes. Each is stored as a MessagePack array that
 starts with its tag and the number of its queue. New fields go at the end, with a default, so that earlier versions can
@@ -12,7 +12,7 @@ read the rows. Some moves are not stored, because they follow from the time and 
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.ranked_list import RankedList
+from logmq.broker.queues.stretches import Stretch, append_stretch, stretches_within
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -186,8 +187,11 @@ class Scanned(_Change, frozen=True, tag=4):
     dead_priorities: bytes = b""
     """Packed `Columns`, which come before or with the jobs that they belong to."""
     searched: int | None = None
+    """Used only by earlier versions."""
     is_paused: bool | None = None
-    """Each of these two replaces what the state has, unless it is None."""
+    """Replaces what the state has, unless it is None."""
+    stretches: list[Stretch] = []
+    """They follow those that the state has."""
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -269,16 +273,16 @@ class PartitionState:
         "ready",
         "revived",
         "running",
-        "searched",
+        "stretches",
         "unreadable",
     )
 
     def __init__(self) -> None:
         self.cursor = 0
-        self.searched = 0
-        """The messages from the cursor up to this offset have no priorities."""
         self.gaps: list[Range] = []
-        """The offsets before the cursor that have not been read, because they were damaged. In ascending order."""
+        """The unread offsets before the cursor, in ascending order. They are damaged, or later jobs were urgent."""
+        self.stretches: list[Stretch] = []
+        """The unread messages that have been searched for priorities, in ascending order."""
         self.anchors: list[Anchor] = []
         """An early one, and the latest."""
         self.ready: Jobs = JobList()
@@ -321,6 +325,11 @@ class PartitionState:
         return len(self.failed) + sum([jobs.count for jobs in self.dead.values()])
 
     @property
+    def gaps_length(self) -> int:
+        """How many offsets the gaps have."""
+        return sum([end - start for start, end in self.gaps])
+
+    @property
     def has_revived(self) -> bool:
         """Whether any unfinished job was sent back from the dead letters."""
         return any(jobs.count for jobs in self.revived.values())
@@ -330,6 +339,14 @@ class PartitionState:
         if isinstance(self.ready, JobList):
             return (0, self.ready)
         return self.ready.top()
+
+    def has_ready_before(self, priority: int, offset: int, count: int) -> bool:
+        """Whether at least `count` ready jobs would start before a job with this priority and offset."""
+        levels = {0: self.ready} if isinstance(self.ready, JobList) else self.ready.levels()
+        count -= sum([jobs.count for level, jobs in levels.items() if level > priority])
+        if count > 0 and priority in levels:
+            count -= len(levels[priority].offsets_in(0, offset, count))
+        return count <= 0
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it is finished or has not been read."""
@@ -351,6 +368,12 @@ class PartitionState:
         """What would be left of the gaps without `[start, end)`."""
         parts = [(Range(one.start, min(one.end, start)), Range(max(one.start, end), one.end)) for one in self.gaps]
         return [part for pair in parts for part in pair if part.start < part.end]
+
+    def update_stretches(self, new: Iterable[Stretch] = ()) -> None:
+        """Add stretches, and cut all of them down to the messages that are still unread."""
+        for stretch in new:
+            append_stretch(self.stretches, stretch)
+        self.stretches = stretches_within(self.stretches, [*self.gaps, (self.cursor, NEVER)])
 
     def start_offset(self) -> int:
         """The offset of the first message that the queue still needs, which a dead job does if its letter is lost."""
@@ -484,8 +507,8 @@ class QueueState:
             jobs.gaps = change.gaps
         jobs.anchors = change.anchors or jobs.anchors
         self.settings = change.settings or self.settings
-        if change.searched is not None:
-            jobs.searched = change.searched
+        if change.stretches or jobs.stretches:
+            jobs.update_stretches(change.stretches)
         if change.is_paused is not None:
             self.is_paused = change.is_paused
         if change.priorities or change.dead_priorities:
@@ -552,6 +575,7 @@ class QueueState:
         for waiting in jobs.waiting:
             waiting.remove_range(0, change.end)
         jobs.gaps = jobs.gaps_without(0, change.end)
+        jobs.update_stretches()
         for facts in (*jobs.revived.values(), jobs.priorities):
             jobs.forget_waiting(0, change.end, facts)
 
@@ -573,7 +597,9 @@ class QueueState:
             self.tokens = []
             self.endings.clear()
         self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}
-        jobs.cursor, jobs.searched, self.version = change.offset, 0, change.version
+        jobs.cursor = change.offset
+        jobs.stretches = []
+        self.version = change.version
 
     def snapshot(self) -> Iterator[Created | Change]:
         """The changes that rebuild the state as it is now. It may change while they are being iterated."""
@@ -605,7 +631,7 @@ def _snapshot_of(number: int, index: int, jobs: PartitionState) -> Iterator[Chan
     locks = jobs.locks()
     failed = _in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
-    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, searched=jobs.searched)
+    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, stretches=list(jobs.stretches))
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
     ready = chain(jobs.unreadable.packed(), jobs.blocked.packed(), jobs.ready.packed())

@@ -6,20 +6,23 @@ import asyncio
 from random import Random
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_both_engines, on_one_broker
+from msgspec.structs import replace
+from tests.unit.broker.queues.rig import GROUP, TOPIC, ClusterRig, Job, Rig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.test_open_transactions import begin
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import intake, lookahead, state_log
+from logmq.broker.queues import intake, lookahead, scanning, state_log, stretches
 from logmq.broker.queues.job_list import NEVER, JobList
-from logmq.broker.queues.state import PartitionState
+from logmq.broker.queues.state import PartitionState, QueueState, Scanned
 from logmq.errors import InvalidJobHeader
 from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, Compression
 from logmq.records.compression import compress
-from logmq.records.job_headers import PRIORITY, read_job_headers
+from logmq.records.job_headers import PRIORITY, priorities_in, read_job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
+from logmq.storage.sole_member import SoleMember
 from logmq.wire.jobs import JobId, JobState, Outcome, TakeRequest
 
 USUAL = b"usual".ljust(600)
@@ -30,7 +33,10 @@ def ranked(value: bytes, priority: int, key: bytes | None = None) -> Content:
 
 
 def jobs_of(rig: Rig) -> PartitionState:
-    return rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0]
+    broker = rig.broker
+    if isinstance(rig, ClusterRig):
+        broker = max([server.broker for server in rig.cluster.servers], key=rig._coordinates)
+    return broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0]
 
 
 @pytest.fixture
@@ -41,10 +47,28 @@ def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lookahead, "READ_SIZE", 1)
 
 
-async def send_backlog(rig: Rig) -> None:
+async def send_backlog(rig: Rig, **headers: object) -> None:
     """Ten batches, each of which is longer than the shortest read."""
     for _ in range(10):
-        await rig.send(*[USUAL] * 30)
+        await rig.send(*[USUAL] * 30, **headers)
+
+
+async def skip_backlog(rig: Rig) -> Job:
+    """Send a backlog and an urgent job, and take that job."""
+    await send_backlog(rig, priority=-10)
+    await rig.send(b"urgent", priority=50)
+    (job,) = await rig.take(lock_ms=3_600_000)
+    assert job.value == b"urgent"
+    return job
+
+
+async def drain(rig: Rig) -> list[int]:
+    """Finish all ready jobs, and return their offsets."""
+    offsets = []
+    while jobs := await rig.take(25):
+        await rig.ack(*jobs)
+        offsets += [job.id.offset for job in jobs]
+    return offsets
 
 
 @pytest.mark.parametrize(("text", "priority"), [(b"100", 100), (b"-100", -100), (b"+7", 7), (b"0", 0)])
@@ -115,13 +139,13 @@ async def test_a_backlog_without_priorities_stays_on_disk_and_is_searched_once(r
     await rig.restart()
     await rig.report()
     jobs = jobs_of(rig)
-    assert (type(jobs.ready), jobs.cursor < 100, jobs.searched) == (JobList, True, 300)
+    assert (type(jobs.ready), jobs.cursor < 100, jobs.stretches[-1].end) == (JobList, True, 300)
 
 
 @pytest.mark.usefixtures("short_read_ahead")
 @on_one_broker
 async def test_workers_do_not_wait_long_for_the_search(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Once their time is up, each request searches one more chunk, so the urgent job is still found early."""
+    """Once their time is up, the search continues in the background, so the urgent job is still found early."""
     monkeypatch.setattr(intake, "QUEUE_CATCH_UP_S", 0)
     await rig.create()
     await send_backlog(rig)
@@ -130,7 +154,188 @@ async def test_workers_do_not_wait_long_for_the_search(rig: Rig, monkeypatch: py
     while await rig.values(1) != [b"urgent"]:
         count += 1
         await asyncio.sleep(0.1)
-    assert 1 < count < 15
+    assert 0 < count < 5
+
+
+@pytest.mark.parametrize("priorities", [[0], [-10, -10], [5, 50], [-100, 0, 100], [-1, 0]])
+def test_priorities_are_found_without_decoding(priorities: list[int]) -> None:
+    records = [BatchRecord(offset, 0, None, b"7", ranked(b"", one).headers) for offset, one in enumerate(priorities)]
+    assert priorities_in(encode(records), len(records)) == set(priorities)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_both_engines
+async def test_the_backlog_before_an_urgent_job_stays_on_disk_and_runs_once(rig: Rig) -> None:
+    await rig.create(retention_ms="1s", segment_ms="1s")
+    await rig.maintain()  # a cluster finds out that it has no older broker
+    await rig.ack(await skip_backlog(rig))
+    await rig.restart(crash=True)
+    await rig.maintain()
+    report = await rig.report()
+    assert (report.ready, report.priorities, report.problems[1:]) == (300, {-10: 300}, [])
+    assert jobs_of(rig).ready.count < 100
+    assert await drain(rig) == list(range(300))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_value_that_looks_like_the_header_gives_no_priority(rig: Rig) -> None:
+    await rig.create()
+    await send_backlog(rig)
+    await rig.send(PRIORITY.encode() + b"\x0499")
+    assert await drain(rig) == list(range(301))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_skipped_jobs_can_be_cancelled_purged_and_read_again(rig: Rig) -> None:
+    await rig.create()
+    queues = rig.broker.queues
+    urgent = await skip_backlog(rig)
+    await rig.ack(urgent, outcome=Outcome.RETURN)
+    assert await queues.cancel(GROUP, TOPIC, [urgent.id]) == 1
+    assert jobs_of(rig).ready.count < 100
+    assert await queues.cancel(GROUP, TOPIC, [JobId(0, 150)]) == 1
+    assert await queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED]) == 299
+    assert await drain(rig) == []
+    await queues.seek(GROUP, TOPIC, {0: 5})
+    assert await drain(rig) == [300, *range(5, 300)]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_aborted_messages_in_a_skipped_backlog_are_neither_counted_nor_run(rig: Rig) -> None:
+    await rig.create()
+    await send_backlog(rig)
+    await rig.broker.transactions.end("aborted", await begin(rig, "aborted", 40), commit=False)
+    await skip_backlog(rig)
+    assert await rig.counts() == (600, 0, 1, 0)
+    assert await drain(rig) == [*range(300), *range(341, 641)]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_job_cancelled_behind_a_transaction_stays_cancelled(rig: Rig) -> None:
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await send_backlog(rig)
+    producer = await begin(rig, "open")
+    offset = await rig.send(b"cancelled")
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset)])
+    await rig.broker.transactions.end("open", producer, commit=True)
+    await skip_backlog(rig)
+    assert offset not in await drain(rig)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_an_urgent_duplicate_does_not_replace_its_unread_original(rig: Rig) -> None:
+    await rig.create()
+    await send_backlog(rig)
+    await rig.send(b"original", dedup_id="a")
+    await send_backlog(rig)
+    await rig.send(b"duplicate", dedup_id="a", priority=5)
+    await rig.send(b"urgent", dedup_id="b", priority=1)
+    assert await rig.values(1) == [b"urgent"]
+    assert jobs_of(rig).ready.count < 200
+    assert await drain(rig) == list(range(601))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_ids_are_kept_until_the_skipped_backlog_is_read(rig: Rig) -> None:
+    await rig.create()
+    await rig.configure(queue_deduplication_window_ms="5s")
+    await rig.send(b"original", dedup_id="a")
+    await send_backlog(rig)
+    duplicate = await rig.send(b"duplicate", dedup_id="a")
+    await asyncio.sleep(10)
+    await skip_backlog(rig)
+    await asyncio.sleep(10)
+    assert duplicate not in await drain(rig)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@pytest.mark.parametrize("is_ordered_at_first", [False, True])
+@on_one_broker
+async def test_an_urgent_job_waits_for_an_unread_one_with_its_key(rig: Rig, is_ordered_at_first: bool) -> None:
+    await rig.create()
+    await rig.configure(queue_key_order=is_ordered_at_first)
+    await send_backlog(rig)
+    await rig.send(b"first", key=b"a")
+    await rig.send(ranked(b"second", 5, b"a"), ranked(b"other", 9, b"b"))
+    assert await rig.values(1) == [b"other"]
+    await rig.configure(queue_key_order=True)
+    assert await drain(rig) == list(range(302))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_nothing_is_skipped_while_a_broker_may_ignore_gaps(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SoleMember, "is_upgraded", False)
+    await rig.create()
+    await skip_backlog(rig)
+    assert jobs_of(rig).gaps == []
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_gaps_are_searched_again_after_a_snapshot_of_an_earlier_version(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def snapshot(self: QueueState) -> list[object]:
+        return [replace(row, stretches=[]) if isinstance(row, Scanned) else row for row in original(self)]
+
+    original = QueueState.snapshot
+    monkeypatch.setattr(QueueState, "snapshot", snapshot)
+    monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+    await rig.create()
+    await send_backlog(rig)
+    await rig.send(b"high", priority=1)
+    await rig.ack(await skip_backlog(rig))
+    await rig.restart()
+    assert await drain(rig) == [300, *range(300), *range(301, 601)]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@pytest.mark.parametrize("seed", range(3))
+@on_one_broker
+async def test_the_order_is_strict_with_few_gaps_and_stretches(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    monkeypatch.setattr(lookahead, "_GAPS_MAX", 2)
+    monkeypatch.setattr(stretches, "_COUNT_MAX", 12)
+    random = Random(seed)
+    waiting: list[tuple[int, int]] = []
+    await rig.create()
+    for _ in range(12):
+        for _ in range(8):
+            priorities = random.choices(random.sample(range(-3, 4), random.randint(1, 2)), k=random.choice([1, 8]))
+            first = await rig.send(*[ranked(USUAL * 3, priority) for priority in priorities])
+            waiting += [(-priority, offset) for offset, priority in enumerate(priorities, first)]
+        waiting.sort()
+        jobs = await rig.take(random.randint(1, 8))
+        assert [job.id.offset for job in jobs] == [waiting.pop(0)[1] for _ in jobs]
+        await rig.ack(*jobs)
+        if random.random() < 0.2:
+            await rig.restart(crash=True)
+        assert (await rig.report()).ready == len(waiting)
+        assert len(jobs_of(rig).gaps) <= 3
+        assert len(jobs_of(rig).stretches) <= 12
+    assert await drain(rig) == [offset for _, offset in waiting]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_large_urgent_batch_is_decoded_as_needed(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scanning, "_STEP_COUNT", 10)
+    await rig.create()
+    await send_backlog(rig)
+    await rig.send(*[b"urgent"] * 100, priority=1)
+    await rig.ack(*await rig.take())
+    assert jobs_of(rig).cursor == 310
+    await skip_backlog(rig)
+    assert await drain(rig) == [*range(301, 400), *range(300), *range(400, 700)]
 
 
 @on_both_engines

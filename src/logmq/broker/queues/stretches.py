@@ -1,0 +1,73 @@
+"""What a queue knows about the messages that it has searched but not read. This module does no I/O."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from itertools import pairwise
+from operator import attrgetter
+from typing import NamedTuple
+
+_COUNT_MAX = 1_000
+"""Stretches in a partition. Beyond that, short ones are merged, so the queue reads more to get at an urgent job."""
+
+
+class Stretch(NamedTuple):
+    """The unread messages with offsets in `[start, end)`."""
+
+    start: int
+    end: int
+    lowest: int = 0
+    highest: int = 0
+    """These two are bounds on their priorities."""
+    has_ids: bool = True
+    """Whether any may have a deduplication id."""
+
+    @property
+    def length(self) -> int:
+        """How many offsets it has."""
+        return self.end - self.start
+
+    def is_like(self, other: Stretch) -> bool:
+        """Whether the two differ only in their offsets."""
+        return self[2:] == other[2:]
+
+    def merged(self, following: Stretch) -> Stretch:
+        """One stretch for this one and the next."""
+        lowest = min(self.lowest, following.lowest)
+        highest = max(self.highest, following.highest)
+        return Stretch(self.start, following.end, lowest, highest, self.has_ids or following.has_ids)
+
+
+def append_stretch(stretches: list[Stretch], new: Stretch) -> None:
+    """Add a stretch after the others."""
+    if stretches and stretches[-1].end == new.start and stretches[-1].is_like(new):
+        stretches[-1] = stretches[-1].merged(new)
+        return
+    if len(stretches) >= _COUNT_MAX:
+        _merge_shortest_pair(stretches)
+    stretches.append(new)
+
+
+def _merge_shortest_pair(stretches: list[Stretch]) -> None:
+    pairs = enumerate(pairwise(stretches))
+    lengths = [(second.end - first.start, number) for number, (first, second) in pairs if first.end == second.start]
+    if lengths:
+        _, number = min(lengths)
+        following = stretches.pop(number + 1)
+        stretches[number] = stretches[number].merged(following)
+
+
+def stretches_within(stretches: list[Stretch], ranges: Iterable[tuple[int, int]]) -> list[Stretch]:
+    """The parts of the stretches that lie in these ascending ranges."""
+    parts = []
+    for start, end in ranges:
+        first = bisect_right(stretches, start, key=attrgetter("end"))
+        stop = bisect_left(stretches, end, key=attrgetter("start"))
+        some = stretches[first:stop]
+        if some and some[0].start < start:
+            some[0] = some[0]._replace(start=start)
+        if some and some[-1].end > end:
+            some[-1] = some[-1]._replace(end=end)
+        parts += some
+    return parts

@@ -35,7 +35,7 @@ SCENARIOS = {
     "share-consumers": Scenario("queues", 1, "share consumers, against Apache Kafka"),
     "job-latency": Scenario("queues", 1, "how soon a waiting worker has a job"),
     "delayed-jobs": Scenario("queues", 1, "millions of delayed jobs"),
-    "priorities": Scenario("queues", 1, "a million jobs with priorities"),
+    "priorities": Scenario("queues", 1, "urgent jobs behind long backlogs"),
     "large-queues": Scenario("large_queues", 1, "how long very large queues make other clients wait"),
     "large-requests": Scenario("large_requests", 1, "how long the largest requests make other clients wait"),
     "work": Scenario("work", 3, "`work`, against arq, Dramatiq and RQ"),

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.broker.queues.rig import GROUP, TOPIC, ClusterRig, Job, Rig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, ClusterRig, Job, Rig, SingleRig, on_both_engines, on_one_broker
 from tests.unit.broker.queues.test_open_transactions import begin
 
 from logmq.broker.producing.contents import Content
@@ -336,6 +336,23 @@ async def test_a_large_urgent_batch_is_decoded_as_needed(rig: Rig, monkeypatch: 
     assert jobs_of(rig).cursor == 310
     await skip_backlog(rig)
     assert await drain(rig) == [*range(301, 400), *range(300), *range(400, 700)]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_missing_file_in_a_skipped_backlog_holds_up_only_its_own_jobs(rig: SingleRig) -> None:
+    await rig.create(retention_ms="1h", segment_ms="1s")
+    for _ in range(2):
+        await send_backlog(rig)
+        await rig.maintain()
+    await rig.ack(await skip_backlog(rig))
+    files = await rig.files()
+    (name,) = [name for name in files if name.startswith(TOPIC) and name.endswith("300.log")]
+    missing = {name: files.pop(name)}
+    await rig.restart_on(files)
+    assert await drain(rig) == [*range(300), *range(600, 900)]
+    await rig.restart_on(await rig.files() | missing)
+    assert await drain(rig) == list(range(300, 600))
 
 
 @on_both_engines

@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from types import FrameType
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from logmq.api.work.options import wrong_handler
 
 J = TypeVar("J")
 
+around_handler: Callable[[Any], AbstractContextManager[object]] = nullcontext
+"""`logmq.opentelemetry` puts a job's span here. A wrapper would add its frames to the job's traceback."""
+
 
 def call_handler(handler: Callable[[J], object], job: J) -> None:
     """Run a job with a blocking handler. Raises: what it raises; WrongHandler."""
-    result = handler(job)
+    with around_handler(job):
+        result = handler(job)
     if inspect.iscoroutine(result):
         result.close()
         raise wrong_handler(handler, is_async_wanted=False)
@@ -25,10 +30,11 @@ def call_handler(handler: Callable[[J], object], job: J) -> None:
 
 async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> None:
     """Run a job with an asynchronous handler. Raises: what it raises; WrongHandler."""
-    result = handler(job)
-    if not inspect.isawaitable(result):
-        raise wrong_handler(handler, is_async_wanted=True)
-    await result
+    with around_handler(job):
+        result = handler(job)
+        if not inspect.isawaitable(result):
+            raise wrong_handler(handler, is_async_wanted=True)
+        await result
 
 
 def is_worker_frame(frame: FrameType) -> bool:

@@ -53,6 +53,7 @@ class ChildPlan(NamedTuple):
 
     handler: Callable[[Any], Any]
     is_async: bool
+    group: str
     value_types: dict[str, Any]
     limits: ProcessLimits
     raise_errors: bool
@@ -156,6 +157,7 @@ class _JobRunner(JobHandle):
     """The child's side of the channel. Any thread may acknowledge the running job."""
 
     def __init__(self, plan: ChildPlan, channel: socket.socket) -> None:
+        self.group = plan.group
         self.raise_errors = plan.raise_errors
         self._plan = plan
         self._codecs = {topic: ValueCodec(topic, kind, int) for topic, kind in plan.value_types.items()}

@@ -158,6 +158,7 @@ class ProcessExecutor(BlockingExecutor):
         self._plan = ChildPlan(
             handler=handler,
             is_async=is_async,
+            group=options.plan.group,
             value_types={name: codec.kind for name, codec in options.codecs.items()},
             limits=options.processes,
             raise_errors=options.raise_errors,

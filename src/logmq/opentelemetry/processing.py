@@ -1,0 +1,97 @@
+"""The span around the program's work on a message, a batch or a job."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from opentelemetry import context, trace
+
+from logmq.api.jobs.handles import HeldJob
+from logmq.api.jobs.reasons import reason_text
+from logmq.api.jobs.state import Hold
+from logmq.api.record import Record
+from logmq.opentelemetry import conventions
+from logmq.wire.jobs import Outcome
+
+Received = Record[Any] | list[Record[Any]]
+
+_CURRENT = context.create_key("logmq-processing")
+_FAILURES = {Outcome.RETRY: "retried", Outcome.REJECT: "rejected"}
+
+
+class Processing:
+    """A span that is current from its creation until `end`, or the end of its `with` block.
+
+    It does not refer to its job, because a worker notices a dropped job when the last reference is gone.
+    """
+
+    def __init__(self, tracer: trace.Tracer, item: Received, group: str | None, operation: str = "process") -> None:
+        messages = item if isinstance(item, list) else [item]
+        senders = [conventions.context_of(one.raw_headers) for one in messages]
+        topic = messages[0].topic
+        attributes = conventions.operation_attributes(operation, topic) | _attributes_of(item)
+        if group is not None:
+            attributes["messaging.consumer.group.name"] = group
+
+        self._hold: Hold | None = item._hold if isinstance(item, HeldJob) else None
+        self._has_failed = False
+        self._previous = context.get_current()
+        parent = self._previous if isinstance(item, list) else senders[0]  # a batch has many senders
+        self._span = tracer.start_span(
+            f"{operation} {topic}",
+            parent,
+            trace.SpanKind.CONSUMER if operation == "process" else trace.SpanKind.CLIENT,
+            attributes,
+            conventions.links_to(senders),
+        )
+        context.attach(context.set_value(_CURRENT, self, trace.set_span_in_context(self._span, parent)))
+
+    @staticmethod
+    def current(job: HeldJob[Any]) -> Processing | None:
+        """The job's span, if the caller is within it and it has not ended."""
+        current = cast("Processing | None", context.get_value(_CURRENT))
+        if current is not None and current._hold is job._hold:
+            return current
+        return None
+
+    def fail(self, error: BaseException) -> None:
+        """Record the exception that has ended the work."""
+        if not self._has_failed:
+            self._span.record_exception(error)
+            self._set_error(type(error).__qualname__, reason_text(error))
+
+    def end(self) -> None:
+        """End the span, on any thread."""
+        ack = None if self._hold is None else self._hold.ack
+        if ack is not None and ack.outcome in _FAILURES and not self._has_failed:
+            self._set_error(_FAILURES[ack.outcome], ack.reason)
+        self._span.end()
+
+        # A loop can go on in another thread or task, where `detach` would fail.
+        if context.get_value(_CURRENT) is self:
+            context.attach(self._previous)
+        self._previous = context.Context()  # or interleaved loops would keep all their spans alive
+        self._hold = None
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, Exception):
+            self.fail(error)
+        self.end()
+
+    def _set_error(self, kind: str, reason: str) -> None:
+        self._has_failed = True
+        self._span.set_attribute("error.type", kind)
+        self._span.set_status(trace.StatusCode.ERROR, reason.partition("\n")[0])
+
+
+def _attributes_of(item: Received) -> dict[str, Any]:
+    if isinstance(item, list):
+        return {conventions.MESSAGE_COUNT: len(item)}
+    attributes = conventions.position_attributes(item.partition, item.offset)
+    if isinstance(item, HeldJob):
+        attributes["logmq.job.attempt"] = item.attempt
+        attributes |= conventions.task_attributes(item.topic, item.value)
+    return attributes

@@ -384,13 +384,18 @@ def test_manual_commits_and_batches(log, name) -> None:
 
 def test_members_share_partitions_and_a_rebalance_repeats_nothing(log, name) -> None:
     """The second member joins while the first is in its handler, and gets partitions only after that."""
+
+    def owned_counts() -> list[int]:
+        """A partition that is being handed over has no member."""
+        return list(Counter(one.member for one in log.describe_group(name).partitions if one.member).values())
+
     topic = numbers(log, name, 100, partitions=4)
     with topic.subscribe(name) as first, topic.subscribe(name) as second, ThreadPoolExecutor(2) as pool:
         seen = values(islice(first, 90))
         reading = [pool.submit(values, second)]
         until(lambda: len(log.describe_group(name).members) == 2)
         reading.append(pool.submit(values, first))
-        until(lambda: sorted(Counter(one.member for one in log.describe_group(name).partitions).values()) == [2, 2])
+        until(lambda: owned_counts() == [2, 2])
         for partition in range(4):
             topic.send(100 + partition, partition=partition)
         until(lambda: log.lag(name, name) == 0)

@@ -29,6 +29,7 @@ SCENARIOS = {
     "one-call": Scenario("one_call", 5, "callers that wait for each answer, against Redis"),
     "python-api": Scenario("python_api", 3, "the Python API, against other Python clients"),
     "embedded": Scenario("embedded", 7, "a broker inside a program, against sqlite3"),
+    "compression": Scenario("compression", 1, "stored size and send rate with zstd"),
     "key-lookup": Scenario("key_lookup", 1, "lookups in a compacted topic"),
     "registry": Scenario("registry", 3, "the schema registry with 100,000 schemas"),
     "text-workers": Scenario("queues", 3, "64 workers, against Redis, NATS JetStream and RabbitMQ"),

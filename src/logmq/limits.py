@@ -161,6 +161,9 @@ JOB_ENDINGS_KEPT_MS = 10 * 60_000
 JOB_ERRORS_KEPT_MAX = 1_000
 """Jobs of a queue for which lists show why the last attempt failed. Dead letters always have their reason."""
 
+JOB_HEADERS_EXPANSION_MAX = 64
+"""A batch that expands more is left to the queue to check, so that the work stays in proportion to the request."""
+
 JOB_HEADERS_BATCH_SIZE = 64 * KIB
 JOB_HEADERS_COMPRESSED_SIZE = 4 * KIB
 """Batches up to these sizes, uncompressed and compressed, are always searched for job headers. Larger ones are searched

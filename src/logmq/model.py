@@ -69,6 +69,19 @@ class Format(StrEnum):
     """Kafka record batches, back to back; a record's offset is its number."""
 
 
+def asks_for_compression(settings: Mapping[str, object]) -> bool:
+    """Whether these topic settings, by Kafka's names, choose a codec."""
+    return str(settings.get("compression.type")).strip().lower() in ("gzip", "snappy", "lz4", "zstd")
+
+
+def plain_compression_warning(topic: str) -> str:
+    """What users are told about a plain topic whose settings choose a codec."""
+    return (
+        f"compression.type has no effect, because topic {topic} is plain; change it to format=batch with:"
+        f" logmq topic convert {topic}"
+    )
+
+
 class TopicSettings(Struct, frozen=True):
     """What may be set for one topic. `None` means without limit. Sizes in bytes, times in milliseconds."""
 
@@ -95,6 +108,16 @@ class TopicSettings(Struct, frozen=True):
     key_encoding: str = "auto"
     value_encoding: str = "auto"
     """How keys and values are decoded to be shown."""
+    compression_type: str = "producer"
+    """The codec of stored batches, `uncompressed`, or `producer` to store them as they come."""
+    compression_gzip_level: int = -1
+    compression_lz4_level: int = 9
+    compression_zstd_level: int = 3
+
+    @property
+    def compression_level(self) -> int | None:
+        """The level for `compression_type`; None if that has no levels."""
+        return getattr(self, f"compression_{self.compression_type}_level", None)
 
     @property
     def stamps_records(self) -> bool:

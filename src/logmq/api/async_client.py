@@ -210,8 +210,9 @@ class AsyncClient(AsyncLog):
     - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`; 30 by default.
     - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
       has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
+    - `compression` is `"zstd"`, `"lz4"`, `"snappy"` or `"gzip"` to compress messages before they are sent.
 
-    Raises `ValueError` for an invalid address or an incomplete login.
+    Raises `ValueError` for an invalid address, an incomplete login or an unknown codec.
 
     Create one client and share it among tasks. It connects on its first call, so you can create it before the event
     loop starts. Buffers and subscriptions belong to the event loop that opened them, and are not thread-safe. A new
@@ -226,9 +227,10 @@ class AsyncClient(AsyncLog):
         password: str | None = None,
         timeout: Duration | None = None,
         connect_timeout: Duration | None = None,
+        compression: str | None = None,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
-        self._new_session = session_factory(self._seeds, timeout, connect_timeout)
+        self._new_session = session_factory(self._seeds, timeout, connect_timeout, compression)
         super().__init__(self._open(), SYSTEM_CLOCK.now_ms)
 
     def _open(self) -> ClientSessions:

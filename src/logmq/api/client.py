@@ -54,8 +54,9 @@ class Client(Log):
     - `timeout` is the number of seconds for which a call retries before it raises `TimedOut`; 30 by default.
     - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
       has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
+    - `compression` is `"zstd"`, `"lz4"`, `"snappy"` or `"gzip"` to compress messages before they are sent.
 
-    Raises `ValueError` for an invalid address or an incomplete login.
+    Raises `ValueError` for an invalid address, an incomplete login or an unknown codec.
 
     Create one client and share it: it is thread-safe. It connects on its first call, and again in each process after a
     fork. A new `with` block opens a closed client again.
@@ -69,9 +70,10 @@ class Client(Log):
         password: str | None = None,
         timeout: Duration | None = None,
         connect_timeout: Duration | None = None,
+        compression: str | None = None,
     ) -> None:
         self._seeds = seeds_of(server, user, password)
-        self._new_session = session_factory(self._seeds, timeout, connect_timeout)
+        self._new_session = session_factory(self._seeds, timeout, connect_timeout, compression)
         self._open()
 
     def _open(self) -> None:

@@ -107,7 +107,13 @@ class BrokerCore(TopicLogs):
         )
         """The transactional ids."""
         self.atomic_writer = AtomicWriter(
-            store, self.records, self.groups, self.group_admin, self.transactions, running_writes
+            store,
+            self.records,
+            self.groups,
+            self.group_admin,
+            self.transactions,
+            running_writes,
+            self.compressor.compress,
         )
         """Transactions of clients without a transactional id."""
         self._following = Tasks()
@@ -167,6 +173,7 @@ class BrokerCore(TopicLogs):
             await self.schedules.coordinators.close()
         if "queues" in vars(self):
             await self.queues.stop()
+        await self.compressor.flush()
 
     # -- other brokers -----------------------------------------------------------------------------------------------
 

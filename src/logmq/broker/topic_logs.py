@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from logmq.broker.cluster import ClusterAccess
+from logmq.broker.compressor import Compressor
 from logmq.broker.topics import Topics
 from logmq.errors import InternalTopic, KeyMissing, NotLeader
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
@@ -29,6 +30,8 @@ class TopicLogs:
         """Their names and settings. To drop one with all that depends on it, call `BrokerCore.drop_topic`."""
         self.records: RecordStore = cluster.routed or store
         """The records of all partitions. Call `check_producible` before appending a client's records."""
+        self.compressor = Compressor(self.records, topics)
+        """Applies `compression.type` to all that is appended to `records`."""
         self.led: RecordStore = store
         """The records of partitions that this broker leads; for any other the result is NotLeader."""
         self.store: Inspectable = store

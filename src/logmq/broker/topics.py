@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from logmq.broker.conversions import Conversions
@@ -13,6 +14,7 @@ from logmq.errors import (
     InternalTopic,
     InvalidPartitionCount,
     InvalidSetting,
+    LogMQError,
     Throttled,
     TooManyPartitions,
     TooManyTopics,
@@ -21,13 +23,25 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.limits import PARTITION_COUNT_MAX
-from logmq.model import INTERNAL_TOPICS, Format, SettingValue, TopicMetadata, TopicPartition, check_topic_name
+from logmq.log_relay import logger
+from logmq.model import (
+    INTERNAL_TOPICS,
+    Format,
+    SettingValue,
+    TopicMetadata,
+    TopicPartition,
+    asks_for_compression,
+    check_topic_name,
+    plain_compression_warning,
+)
 from logmq.storage.conversion import copy_specs
 from logmq.storage.engine import LogStore, Meta, specs_of
 from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.peers.routed_store import RoutedStore
+
+_log = logger(__name__)
 
 DEFAULT = "default"
 """The value that resets a topic's setting."""
@@ -55,7 +69,8 @@ class Topics:
         self._meta = meta
         self._store = store
         self.config = config
-        self._by_name = {topic.name: topic for topic in topics}
+        self.by_name = {topic.name: topic for topic in topics}
+        """Others only read it, where a call of `get` would cost too much."""
         self._topic_count = self._partition_count = 0
         """Internal topics do not count."""
         self._names_by_id: dict[int, str] = {}
@@ -69,31 +84,31 @@ class Topics:
         """How many refreshes have begun."""
         self._gone_listeners: list[Callable[[set[str]], None]] = []
         self.conversions = Conversions(self, meta, store, routed)
-        self.conversions.resume(self._by_name.values())
+        self.conversions.resume(self.by_name.values())
 
     def __iter__(self) -> Iterator[TopicMetadata]:
         """The topics of this moment by name, including internal ones."""
-        return iter(sorted(self._by_name.values(), key=lambda topic: topic.name))
+        return iter(sorted(self.by_name.values(), key=lambda topic: topic.name))
 
     def names(self) -> Collection[str]:
         """The names of all topics, in no order."""
-        return self._by_name.keys()
+        return self.by_name.keys()
 
     def get(self, name: str) -> TopicMetadata:
         """The topic of this name. Raises: InvalidTopicName, UnknownTopic."""
-        topic = self._by_name.get(name)
+        topic = self.by_name.get(name)
         if topic is None:
             raise UnknownTopic(check_topic_name(name))
         return topic
 
     def with_id(self, id: int) -> TopicMetadata | None:
         """The topic with this `TopicMetadata.id`; None if there is none."""
-        topic = self._by_name.get(self._names_by_id.get(id, ""))
+        topic = self.by_name.get(self._names_by_id.get(id, ""))
         return topic if topic is not None and topic.id == id else None
 
     def check_partition(self, partition: TopicPartition) -> TopicMetadata:
         """The topic of a partition that exists. Raises: InvalidTopicName, UnknownTopic, UnknownPartition."""
-        topic = self._by_name.get(partition.topic) or self.get(partition.topic)
+        topic = self.by_name.get(partition.topic) or self.get(partition.topic)
         if not 0 <= partition.index < len(topic.log_ids):
             raise UnknownPartition(topic.name, partition.index, len(topic.log_ids))
         return topic
@@ -114,9 +129,9 @@ class Topics:
         """Adopt the topics that Meta knows now. Raises: Unavailable."""
         async with self.changing:
             topics = {topic.name: topic for topic in await self._meta.topics()}
-            gone = {name for name, topic in self._by_name.items() if not _is_same(topic, topics.get(name))}
-            if topics != self._by_name:
-                self._by_name = topics
+            gone = {name for name, topic in self.by_name.items() if not _is_same(topic, topics.get(name))}
+            if topics != self.by_name:
+                self.by_name = topics
                 self._index()
                 self.version += 1
                 self.conversions.resume(topics.values())
@@ -130,19 +145,19 @@ class Topics:
 
     def adopt(self, topic: TopicMetadata) -> None:
         """Take over what Meta has returned after a change of format. The caller holds `changing`."""
-        known = self._by_name.get(topic.name)
+        known = self.by_name.get(topic.name)
         if known is not None and known.id == topic.id and known != topic:  # else `reload` will notice the difference
-            self._by_name[topic.name] = topic
+            self.by_name[topic.name] = topic
             self.version += 1
 
     def _index(self) -> None:
-        self._names_by_id = {topic.id: name for name, topic in self._by_name.items()}
-        clients = [topic for topic in self._by_name.values() if not topic.internal]
+        self._names_by_id = {topic.id: name for name, topic in self.by_name.items()}
+        clients = [topic for topic in self.by_name.values() if not topic.internal]
         self._topic_count, self._partition_count = len(clients), sum([topic.partition_count for topic in clients])
 
     async def find(self, name: str) -> TopicMetadata:
         """The topic of this name, even if another broker created it a moment ago. Raises: as `get`, Unavailable."""
-        if name not in self._by_name:
+        if name not in self.by_name:
             check_topic_name(name)
             await self._await_changes()
         return self.get(name)
@@ -174,7 +189,7 @@ class Topics:
             raise InternalTopic(name)
         count = self.config.partition_count if partition_count is None else partition_count
         _check_count(count)
-        if name in self._by_name:
+        if name in self.by_name:
             raise TopicExists(name)
         if not internal:
             self._check_limits(count)
@@ -199,13 +214,15 @@ class Topics:
     ) -> TopicMetadata:
         """Create a topic with empty logs, by default as many as `partition_count` of the settings says.
 
-        Without a `format` it is batch if its settings need keys, and otherwise what its first message needs.
+        Without a `format` it is batch if its settings need keys or name a codec, or else what its first message needs.
         Durability: it survives a power cut when this returns. Raises: as `check_new`, and DiskFull, Throttled.
         """
         _, values = self.check_new(name, partition_count, overrides, internal=internal)
         if not internal and topic_settings(self.config, values).is_compacted:
             if format is Format.PLAIN and _POLICY in values:
                 raise InvalidSetting(_POLICY, "compaction needs keys, which format=plain lacks; leave the format out")
+            format = Format.BATCH
+        if format is None and asks_for_compression(values):
             format = Format.BATCH
         async with self.changing:
             # Checked again: others may have been quicker.
@@ -217,12 +234,13 @@ class Topics:
                 await self._meta.begin_drop(name)
                 await self._meta.finish_drop(name)
                 raise
-            self._by_name[name] = topic
+            self.by_name[name] = topic
             self._names_by_id[topic.id] = name
             if not internal:
                 self._topic_count += 1
                 self._partition_count += count
             self.version += 1
+        _warn_if_plain(topic, values)
         return topic
 
     async def ensure(self, name: str, *, format: Format) -> tuple[TopicMetadata, bool]:
@@ -230,8 +248,8 @@ class Topics:
 
         Raises: as `create`, UnknownTopic.
         """
-        if name in self._by_name:
-            return self._by_name[name], False
+        if name in self.by_name:
+            return self.by_name[name], False
         if not self.config.auto_create_topics:
             return await self.find(name), False
         try:
@@ -265,9 +283,13 @@ class Topics:
                 specs = specs_of(topic)
                 async for start in in_turns(range(0, len(specs), _TURN_PARTITION_COUNT), 1):
                     await self._store.configure(specs[start : start + _TURN_PARTITION_COUNT])
-                self._by_name[name] = topic
+                self.by_name[name] = topic
             if partition_count is not None:
                 topic = await self._add_partitions(topic, partition_count)
+        if asks_for_compression(values) and not topic.new_log_ids:
+            with suppress(LogMQError):  # the settings are stored, even if the topic has to stay plain
+                topic = await self.conversions.prepare_for_keys(name)
+            _warn_if_plain(topic, values)
         return topic
 
     async def _prepare_for_compaction(self, topic: TopicMetadata, partition_count: int | None) -> None:
@@ -296,7 +318,7 @@ class Topics:
         before = topic.partition_count
         topic = await self._meta.add_partitions(topic.name, partition_count)
         await self._store.create(specs_of(topic, first=before))
-        self._by_name[topic.name] = topic
+        self.by_name[topic.name] = topic
         self._partition_count += partition_count - before
         self.version += 1
         return topic
@@ -312,7 +334,7 @@ class Topics:
             if topic.internal:
                 raise InternalTopic(name)
             await self._meta.begin_drop(name)
-            if self._by_name.pop(name, None) is not None:
+            if self.by_name.pop(name, None) is not None:
                 self._names_by_id.pop(topic.id, None)
                 self._topic_count -= 1
                 self._partition_count -= topic.partition_count
@@ -338,3 +360,9 @@ def _is_same(topic: TopicMetadata, other: TopicMetadata | None) -> bool:
 def _check_count(count: int) -> None:
     if not 1 <= count <= PARTITION_COUNT_MAX:
         raise InvalidPartitionCount(count, f"a topic has 1 to {PARTITION_COUNT_MAX} partitions")
+
+
+def _warn_if_plain(topic: TopicMetadata, changed: Mapping[str, SettingValue]) -> None:
+    """The answers of the text protocol and of Kafka's have no place for a warning, so it is logged."""
+    if topic.format is Format.PLAIN and asks_for_compression(changed):
+        _log.warning(plain_compression_warning(topic.name), extra={"topic": topic.name})

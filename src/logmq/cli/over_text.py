@@ -46,7 +46,7 @@ def groups(server: Address) -> list[dict[str, Any]]:
 
 def setting_value(text: str) -> int | str | None:
     """A setting's value: a number, a word, or None for no limit."""
-    if text.isascii() and text.isdigit():
+    if text.isascii() and text.removeprefix("-").isdigit():
         return int(text)
     return None if text == "none" else text
 

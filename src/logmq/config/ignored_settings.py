@@ -54,17 +54,10 @@ _BOOLEAN = choice("true", "false")
 _LIST = SettingKind("a comma-separated list, which may be empty", _parse_list, str)
 _LOCAL = _number(-2, _INT64_MAX)
 _LAG = _number(-1, _INT64_MAX)
-_CODECS = choice("producer", "uncompressed", "zstd", "lz4", "snappy", "gzip")
 
 IGNORED_SETTINGS: Mapping[str, IgnoredSetting] = {
     each.name: each
     for each in (
-        IgnoredSetting("compression.gzip.level", "INT", _number(-1, 9), "-1", "compression level for gzip"),
-        IgnoredSetting("compression.lz4.level", "INT", _number(1, 17), "9", "compression level for lz4"),
-        IgnoredSetting(
-            "compression.type", "STRING", _CODECS, "producer", "codec of stored batches, which is always the producer's"
-        ),
-        IgnoredSetting("compression.zstd.level", "INT", _number(-131072, 22), "3", "compression level for zstd"),
         IgnoredSetting(
             "errors.deadletterqueue.group.enable",
             "BOOLEAN",

@@ -140,6 +140,17 @@ def choice(*choices: str, **others: str) -> SettingKind[str]:
     return SettingKind(f"one of {', '.join(choices)}", parse, str)
 
 
+def level(minimum: int, maximum: int) -> SettingKind[int]:
+    """A compression level, which may be negative."""
+
+    def parse(text: str) -> int:
+        if not (text.isascii() and text.removeprefix("-").isdigit() and minimum <= int(text) <= maximum):
+            raise ValueError(text)
+        return int(text)
+
+    return SettingKind(f"a whole number from {minimum} to {maximum}", parse, str)
+
+
 def exact_choice(*choices: str) -> SettingKind[str]:
     """A choice in Kafka's spelling, accepted in any case."""
     by_lower = {choice.lower(): choice for choice in choices}

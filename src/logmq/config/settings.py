@@ -142,6 +142,16 @@ class Config(Struct, frozen=True):
     min_cleanable_dirty_ratio: str = _setting(
         "0.5", kinds.RATIO, "fraction of a log that must be uncompacted before it is compacted again"
     )
+    compression_type: str = _setting(
+        "producer",
+        kinds.choice("producer", "uncompressed", "zstd", "lz4", "snappy", "gzip"),
+        "codec of newly stored batches; producer stores them as they arrive. It has no effect on plain topics",
+    )
+    compression_gzip_level: int = _setting(-1, kinds.level(-1, 9), "level at which the broker compresses with gzip")
+    compression_lz4_level: int = _setting(9, kinds.level(1, 17), "level at which the broker compresses with lz4")
+    compression_zstd_level: int = _setting(
+        3, kinds.level(-131072, 22), "level at which the broker compresses with zstd"
+    )
     key_encoding: str = _setting("auto", kinds.ENCODING, "how keys are decoded for display; see docs/payloads.md")
     value_encoding: str = _setting("auto", kinds.ENCODING, "how values are decoded for display; see docs/payloads.md")
     schema_registry: str | None = _setting(

@@ -38,6 +38,10 @@ _BROKER_NAMES = {
     "min.cleanable.dirty.ratio": "min_cleanable_dirty_ratio",
     "key.encoding": "key_encoding",
     "value.encoding": "value_encoding",
+    "compression.type": "compression_type",
+    "compression.gzip.level": "compression_gzip_level",
+    "compression.lz4.level": "compression_lz4_level",
+    "compression.zstd.level": "compression_zstd_level",
 }
 """The broker setting behind each topic setting. It supplies the default, the kind and the meaning."""
 

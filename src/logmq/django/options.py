@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from logmq.api.arguments.settings import check_timeout
+from logmq.api.arguments.settings import check_compression, check_timeout
 from logmq.arguments import check_count, check_seconds, checked
 from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.results.namespace import TIMEOUT_S, Url
@@ -16,6 +16,7 @@ from logmq.results.namespace import TIMEOUT_S, Url
 _DEFAULTS = {
     "URL": "logmq://",
     "TIMEOUT": TIMEOUT_S,
+    "COMPRESSION": None,
     "MAX_ATTEMPTS": 1,
     "RESULT_EXPIRES": timedelta(days=7),
     "DEPLOYMENT_WAIT": timedelta(hours=1),
@@ -32,6 +33,7 @@ class Options:
 
     url: Url
     timeout_s: float
+    compression: str | None
     attempts_max: Mapping[str, int]
     """By the path of a task, or `OTHER_TASKS`."""
     result_lifetime_s: float
@@ -49,9 +51,11 @@ class Options:
         lifetime_s = math.inf if expires is None else check_seconds(expires, "RESULT_EXPIRES")
         if not lifetime_s:
             raise ValueError("RESULT_EXPIRES must be more than 0 seconds, or None to keep results for ever")
+        check_compression(options["COMPRESSION"])
         return cls(
             url if url.path.strip("/") else url._replace(path=f"/{_NAMESPACE}"),
             check_timeout(options["TIMEOUT"]),
+            options["COMPRESSION"],
             _parse_attempts(options["MAX_ATTEMPTS"]),
             lifetime_s,
             check_seconds(options["DEPLOYMENT_WAIT"], "DEPLOYMENT_WAIT"),

@@ -62,7 +62,9 @@ class TaskStore:
     @property
     def namespace(self) -> Namespace:
         """The client of this process, and the names of the topics and the group."""
-        return Namespace.of(self._options.url, {"timeout": self._options.timeout_s})
+        return Namespace.of(
+            self._options.url, {"timeout": self._options.timeout_s, "compression": self._options.compression}
+        )
 
     def queue_topic(self, name: str) -> logmq.Topic[bytes]:
         """The topic of a queue. Both are created if they are missing."""

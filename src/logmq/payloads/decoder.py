@@ -90,7 +90,7 @@ class Decoder:
     def shows_what_is_stored(self, data: bytes, keys: PayloadEncoding, values: PayloadEncoding) -> bool:
         """Whether decoding this part of a log would reveal no text that its stored bytes lack.
 
-        Headers inside compressed batches are not examined.
+        `data` must not be compressed.
         """
         has_schemas = self._registry_address is not None or self._files is not None
         has_schemas |= self._built_in is not None and self._built_in.is_used

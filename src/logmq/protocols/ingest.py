@@ -36,6 +36,7 @@ from logmq.clock import Clock
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
+from logmq.records.batches import header_at
 from logmq.security.access import Operation, ResourceType
 from logmq.security.audit import ActorBefore
 from logmq.security.session import Session
@@ -343,4 +344,8 @@ def encode_batches(origin: Origin, partition: TopicPartition, data: Octets, guar
     if not broker.alone:
         broker.check_leader(partition)
     has_queues = topic.name in broker.queue_registry.topics()
-    return batches.append_of(topic, partition, data, origin.clock.now_ms(), guard=guard, has_queues=has_queues)
+    encoded = batches.append_of(topic, partition, data, origin.clock.now_ms(), guard=guard, has_queues=has_queues)
+    if (bucket := origin.session.rates.produce) is not None:
+        header = header_at(data, 0)
+        bucket.spend(header.counted_size - header.size)  # the request itself has been charged
+    return encoded

@@ -102,6 +102,15 @@ class BatchHeader(NamedTuple):
         return LENGTH_SIZE + self.length
 
     @property
+    def counted_size(self) -> int:
+        """The size of a produced batch for limits and quotas.
+
+        When LogMQ's client compresses a batch, it puts the negated original size in place of the leader epoch, which
+        the broker overwrites anyway. So the same messages are accepted with and without compression.
+        """
+        return max(self.size, -self.leader_epoch)
+
+    @property
     def next_offset(self) -> int:
         """The offset after the last record."""
         return self.base_offset + self.last_offset_delta + 1

@@ -81,11 +81,14 @@ class Url(NamedTuple):
         """The URL for logs."""
         return str(self._replace(password=self.password and mask))
 
-    def client(self, timeout_s: float, *, is_hurried: bool = False) -> logmq.Client:
+    def client(self, timeout_s: float, *, is_hurried: bool = False, compression: str | None = None) -> logmq.Client:
         """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
         server = str(self._replace(path=""))
         return logmq.Client(
-            None if server == "logmq://" else server, timeout=timeout_s, connect_timeout=0 if is_hurried else None
+            None if server == "logmq://" else server,
+            timeout=timeout_s,
+            connect_timeout=0 if is_hurried else None,
+            compression=compression,
         )
 
     def __str__(self) -> str:
@@ -103,9 +106,11 @@ class _EnsuredTopic(NamedTuple):
 class Namespace:
     """A client and its state, shared by all of a process's connections and backends with the same URL."""
 
-    def __init__(self, url: Url, timeout_s: float) -> None:
+    def __init__(self, url: Url, timeout_s: float, compression: str | None = None) -> None:
         self.name = url.namespace
-        self._clients = {hurried: url.client(timeout_s, is_hurried=hurried) for hurried in (False, True)}
+        self._clients = {
+            hurried: url.client(timeout_s, is_hurried=hurried, compression=compression) for hurried in (False, True)
+        }
         self._topics: dict[tuple[str, bool], logmq.Topic[bytes]] = {}
         self._parts: dict[Callable[[Namespace], Any], Any] = {}
         self._lock = threading.RLock()
@@ -119,7 +124,7 @@ class Namespace:
     @staticmethod
     def of(url: Url, options: Mapping[str, Any]) -> Namespace:
         """The namespace of this process. Do not keep it in objects that may be inherited through a fork."""
-        key = (url, options.get("timeout", TIMEOUT_S))
+        key = (url, options.get("timeout", TIMEOUT_S), options.get("compression"))
         return _NAMESPACES.get(key) or _NAMESPACES.setdefault(key, Namespace(*key))
 
     @property
@@ -221,6 +226,6 @@ def end_offsets(topic: logmq.TopicInfo) -> dict[int, int]:
     return {one.partition: one.end_offset for one in topic.partitions}
 
 
-_NAMESPACES: dict[tuple[Url, float], Namespace] = {}
+_NAMESPACES: dict[tuple[Url, float, str | None], Namespace] = {}
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_NAMESPACES.clear)  # a child has none of their threads

@@ -253,7 +253,8 @@ class RecordStore(Protocol):
         waiting for more.
 
         Durability: an `Appended` is returned only when the bytes are committed as the engine's sync mode promises.
-        Ordering: appends to a partition are stored in call order, and calls complete in call order.
+        Ordering: appends to a partition are stored in call order. An engine also completes calls in call order, but
+        `TopicLogs.records` may let those for other partitions pass.
         """
         ...
 

@@ -10,6 +10,7 @@ from tests.integration.kafka.clients import CODECS, Client
 from tests.integration.kafka.driver import EARLIEST, LATEST, Driver
 from tests.integration.kafka.message import Message
 
+import logmq
 from logmq.records import batches
 
 CODEC_BITS = 0x07
@@ -53,6 +54,25 @@ def test_codecs(client_kind: Client, kafka: Driver, broker: BrokerProcess, topic
     stored = (broker.data_dir / f"{topic_name}.log").read_bytes()
     used = {header.attributes & CODEC_BITS for _, header in batches.headers(stored)}
     assert used == {CODECS.index(codec)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("codec", CODECS[1:])
+def test_reads_what_logmq_compressed(
+    client_kind: Client, kafka: Driver, broker: BrokerProcess, way, topic_name: str, codec: str
+) -> None:
+    """Small and large batches that the Python client or the broker has compressed are readable."""
+    if codec not in client_kind.codecs or way is not None:
+        pytest.skip("the Kafka client library lacks the feature")
+    values = [b"short " * 50, b"long " * 40_000]
+    with logmq.Client(f"127.0.0.1:{broker.port}", compression=codec) as log:
+        log.create_topic(topic_name, settings={"compression.type": codec})
+        for value in values:
+            log.topic(topic_name).send(value)
+        for value in values:
+            kafka.produce(topic_name, [Message(value)])
+        assert log.describe_topic(topic_name).partitions[0].size_bytes < 40_000
+    assert [message.value for message in kafka.consume(topic_name, 4)] == 2 * values
 
 
 def test_a_million_bytes(kafka: Driver, topic_name: str) -> None:

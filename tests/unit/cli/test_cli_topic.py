@@ -74,6 +74,17 @@ def test_a_setting_without_effect_is_named(
     assert capsys.readouterr().err.splitlines()[1:] == ["flush.ms has no effect: it is only stored for Kafka clients"]
 
 
+@pytest.mark.parametrize("command", ["create", "alter", "describe"])
+@pytest.mark.parametrize("format", [b"plain", b"batch"])
+def test_a_codec_on_a_plain_topic_is_reported(command, format, broker, capsys):
+    broker.answers[b"DESCRIBE t"] = (
+        b"TOPIC t 1 %b\nSETTING compression.type zstd topic\nPARTITION 0 0 7 7 1\nEND 1\n" % format
+    )
+    options = [] if command == "describe" else ["--set", "compression.type=zstd"]
+    assert logmq("topic", command, "t", *options) == 0
+    assert ("compression.type has no effect" in capsys.readouterr().err) == (format == b"plain")
+
+
 def test_describe_without_the_right_to_see_settings(broker: ScriptedBroker, capsys: pytest.CaptureFixture[str]) -> None:
     """The missing right is named, instead of a table without rows."""
     broker.answers[b"DESCRIBE t"] = b"TOPIC t 1 plain\nPARTITION 0 0 7 7 1\nEND 1\n"

@@ -126,6 +126,10 @@ CONVERSATIONS = {
             b"SETTING min.cleanable.dirty.ratio 0.5 default\n"
             b"SETTING key.encoding auto default\n"
             b"SETTING value.encoding auto default\n"
+            b"SETTING compression.type producer default\n"
+            b"SETTING compression.gzip.level -1 default\n"
+            b"SETTING compression.lz4.level 9 default\n"
+            b"SETTING compression.zstd.level 3 default\n"
             b"PARTITION 0 0 0 0 1\nPARTITION 1 0 0 0 1\nPARTITION 2 0 5 5 1\n"
             b"END 3\n",
         ),

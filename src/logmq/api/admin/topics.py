@@ -20,6 +20,8 @@ from logmq.arguments import check_count, check_settings, checked
 from logmq.client.listings import listed_groups, listed_topics
 from logmq.client.records import newest_record
 from logmq.errors import TopicExists, UnknownGroup, UnknownTopic
+from logmq.log_relay import logger
+from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffset, NewOffsets, OffsetAnswer
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
@@ -38,6 +40,8 @@ A = TypeVar("A")
 
 _SIMPLE_KEY = re.compile(rb"\w[\w .:@+-]*")
 """Keys that a URL can hold as they are. Older brokers understand only these."""
+
+_log = logger(__name__)
 
 
 class Admin:
@@ -106,7 +110,9 @@ class Admin:
     async def alter_topic(self, name: str, partitions: int | None, settings: Any) -> None:
         """Add partitions and change settings."""
         change = TopicChange(_count(partitions), check_settings(settings))
-        await self.call(f"alter topic {name}", ALTER_TOPIC(change, topic=topic_name(name)))
+        altered = await self.call(f"alter topic {name}", ALTER_TOPIC(change, topic=topic_name(name)))
+        if altered.format == Format.PLAIN and asks_for_compression(change.settings):
+            _log.warning(plain_compression_warning(name))
         self._expire(name)
 
     async def convert_topic(self, name: str) -> None:

@@ -10,6 +10,8 @@ from logmq.arguments import Duration, check_seconds, checked
 from logmq.client.address import Address, Login, parse_address
 from logmq.client.connection import SERVER
 from logmq.client.environment import PASSWORD, PASSWORD_FILE, SERVER_VARIABLE, USER, password_in_environment
+from logmq.records.batches import Compression
+from logmq.records.compression import CODECS
 
 TIMEOUT_S = 30.0
 """Long enough for a restart, and for a cluster to replace a broker that has died."""
@@ -66,3 +68,12 @@ def _login(in_address: Login | None, user: str | None, password: str | None) -> 
     if not secret:
         raise ValueError(f"user {name} needs a password: pass password=, or set {PASSWORD_FILE} or {PASSWORD}")
     return Login(name, secret)
+
+
+def check_compression(name: str | None) -> Compression:
+    """The codec of this name. Raises: TypeError, ValueError."""
+    if name is None:
+        return Compression.NONE
+    if checked(name, str, "compression") not in CODECS:
+        raise ValueError(f"unknown compression {name!r}; use one of {', '.join(CODECS)}, or None")
+    return CODECS[name]

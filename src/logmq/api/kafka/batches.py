@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from logmq.api.record import Record
 from logmq.errors import Damaged, LogMQError, UnreadableBatch
-from logmq.limits import DECOMPRESSED_SIZE_MAX
+from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_COMPRESSED_SIZE, JOB_HEADERS_EXPANSION_MAX
 from logmq.records import frames
 from logmq.records.batches import (
     CONTROL,
@@ -19,10 +19,13 @@ from logmq.records.batches import (
     LOG_APPEND_TIME,
     TRANSACTIONAL,
     BatchHeader,
+    Compression,
+    header_at,
     headers,
     matches_checksum,
 )
-from logmq.records.compression import decompress
+from logmq.records.compression import decompress, shrink, with_codec
+from logmq.records.job_headers import may_have_job_headers
 from logmq.records.markers import is_commit
 from logmq.records.records import MalformedRecord, batch_of, headers_at, varint, varint_at
 
@@ -78,6 +81,19 @@ def encode_batch(
         attributes=TRANSACTIONAL if transactional else 0,
         producer=(*producer, sequence),
     )
+
+
+def compress_batch(batch: bytes, codec: Compression) -> bytes:
+    """The batch with compressed records, unless it would not shrink or the broker might overlook its job headers."""
+    body = batch[HEADER_SIZE:]
+    if (compressed := shrink(codec, body)) is None:
+        return batch
+    size = HEADER_SIZE + len(compressed)
+    is_examined = size <= JOB_HEADERS_COMPRESSED_SIZE and len(body) <= JOB_HEADERS_EXPANSION_MAX * size
+    if not is_examined and may_have_job_headers(body):
+        return batch
+    header = header_at(batch, 0)._replace(leader_epoch=-len(batch))  # see `BatchHeader.counted_size`
+    return with_codec(header, codec, compressed)
 
 
 def end_of(data: bytes) -> int | None:

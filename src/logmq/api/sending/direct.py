@@ -10,7 +10,7 @@ import struct
 import time
 from threading import get_ident
 
-from logmq.api.kafka.batches import encode_batch
+from logmq.api.kafka.batches import compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, PreparedProduce, produce_results
@@ -88,6 +88,8 @@ class DirectSender:
             prepared = self._prepared[key] = PreparedProduce(attempt.topic, partition, self._timeout_s)
         sequence = numbering.sequence
         batch = encode_batch([message.body], [message.timestamp_ms], numbering.producer, sequence, transactional=False)
+        if self._sender.codec:
+            batch = compress_batch(batch, self._sender.codec)
 
         try:
             link.connected(self._timeout_s)

@@ -25,7 +25,7 @@ from operator import attrgetter
 from typing import Any, Protocol
 
 from logmq.api.arguments.values import Outgoing
-from logmq.api.kafka.batches import ClientProducer, encode_batch
+from logmq.api.kafka.batches import ClientProducer, compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
@@ -41,6 +41,7 @@ from logmq.clock import monotonic
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.limits import KIB, MIB
 from logmq.records import frames
+from logmq.records.batches import Compression
 from logmq.records.records import varint_at
 from logmq.wire.kafka_reader import MalformedMessage
 
@@ -96,9 +97,10 @@ _NOBODY = _Nobody()
 class _Lane:
     """The messages for one partition."""
 
-    def __init__(self, route: Route, partition: int) -> None:
+    def __init__(self, route: Route, partition: int, codec: Compression) -> None:
         self.route = route
         self.partition = partition
+        self._codec = codec
         self.queue: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
@@ -135,6 +137,8 @@ class _Lane:
             self._encoded = encode_batch(
                 bodies[:count], times, producer, numbering.sequence, transactional=transactional
             )
+            if self._codec:
+                self._encoded = compress_batch(self._encoded, self._codec)
         return self._encoded
 
     def take(self) -> list[Outgoing]:
@@ -180,12 +184,18 @@ class Sender:
     """
 
     def __init__(
-        self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, transactional_id: str | None = None
+        self,
+        cluster: ClusterClient,
+        routes: dict[str, Route],
+        held_by: Tasks,
+        codec: Compression,
+        transactional_id: str | None = None,
     ) -> None:
         self._cluster = cluster
         self._routes = routes
         self._transactional_id = transactional_id
         self._held_by = held_by
+        self.codec = codec
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
         self._unrouted: dict[str, list[Outgoing]] = {}
@@ -464,7 +474,7 @@ class Sender:
                 misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
                 continue
             key = (route.topic, partition)
-            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
+            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition, self.codec))
             lane.queue += placed
             if lane not in self._busy:
                 self._schedule(lane)

@@ -26,6 +26,7 @@ from logmq.arguments import checked
 from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
+from logmq.records.batches import Compression
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
@@ -41,15 +42,16 @@ class ClientSession:
         timeout_s: float,
         now_ms: Callable[[], int],
         connect: ConnectTimeout | None = None,
+        codec: Compression = Compression.NONE,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._cluster = ClusterClient(seeds, timeout_s, connect)
         self._now_ms = now_ms
-        self._new_session = partial(ClientSession, seeds, timeout_s, now_ms)
+        self._new_session = partial(ClientSession, seeds, timeout_s, now_ms, codec=codec)
         self._routes: dict[str, Route] = {}
         self._opening = Tasks()
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
-        self._new_sender = partial(Sender, self._cluster, self._routes, self._opening)
+        self._new_sender = partial(Sender, self._cluster, self._routes, self._opening, codec)
         self._sender = self._new_sender()
         self._direct = DirectSender(self._cluster, self._sender)
         self.direct_lookup = DirectLookup(self._cluster, self._direct.links)

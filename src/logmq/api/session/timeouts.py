@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from logmq.api.arguments.settings import TIMEOUT_S, check_timeout
+from logmq.api.arguments.settings import TIMEOUT_S, check_compression, check_timeout
 from logmq.api.kafka.cluster import ConnectTimeout
 from logmq.api.session.session import ClientSession
 from logmq.arguments import Duration, check_seconds
@@ -18,7 +18,7 @@ _THIS_MACHINE = frozenset({"127.0.0.1", "::1", "localhost"})
 
 
 def session_factory(
-    seeds: Sequence[Address], timeout: Duration | None, connect_timeout: Duration | None
+    seeds: Sequence[Address], timeout: Duration | None, connect_timeout: Duration | None, compression: str | None
 ) -> Callable[[], ClientSession]:
     """A function that makes the sessions of a client with these arguments. Raises: TypeError, ValueError."""
     timeout_s = TIMEOUT_S if timeout is None else check_timeout(timeout)
@@ -28,4 +28,4 @@ def session_factory(
         connect = ConnectTimeout(FIRST_CONTACT_S, is_for_first_contact=True)
     else:
         connect = ConnectTimeout()
-    return partial(ClientSession, seeds, timeout_s, SYSTEM_CLOCK.now_ms, connect)
+    return partial(ClientSession, seeds, timeout_s, SYSTEM_CLOCK.now_ms, connect, check_compression(compression))

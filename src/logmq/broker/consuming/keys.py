@@ -8,8 +8,8 @@ from itertools import islice
 
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, SHOWN_BATCH_SIZE_MAX
-from logmq.records import batches
-from logmq.records.batches import BatchHeader, Compression
+from logmq.records import batches, compression
+from logmq.records.batches import BatchHeader
 from logmq.records.compacting import keys_in
 from logmq.records.compression import decompress
 from logmq.turns import in_thread
@@ -25,7 +25,7 @@ _SMALL_SIZE = 16 * KIB
 
 def is_small(data: bytes) -> bool:
     """Whether these batches are decoded in less time than it takes to hand them to a thread and back."""
-    return len(data) <= _SMALL_SIZE and all(each.compression == Compression.NONE for _, each in batches.headers(data))
+    return len(data) <= _SMALL_SIZE and compression.is_small(data, _SMALL_SIZE)
 
 
 async def keys_of(data: bytes, only: bytes | None = None) -> AsyncIterator[Keys | UnreadableBatch]:

@@ -12,13 +12,15 @@ from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import LAST_BATCHES_SIZE_MAX, LAST_FRAMES_SIZE_MAX, READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import batches, frames
-from logmq.records.batches import Compression
+from logmq.records.compression import is_small
 from logmq.records.records import BatchRecord, decode
 from logmq.storage.engine import Chunk
 
 _FIRST_STEP_SIZE = 16 * 1024
 _FEW = 500
 """Records that take a millisecond or two to extract."""
+_SMALL_SIZE = 16 * 1024
+"""Bytes that are decompressed in less time than it takes to hand them to a thread and back."""
 
 _Result = TypeVar("_Result")
 
@@ -69,16 +71,9 @@ async def find_records(
 
 async def _records_in(topic: TopicMetadata, chunk: Chunk, offset: int, count_max: int, size_max: int) -> RecordPage:
     """`records_in`, in a thread if it would block the event loop for long."""
-    if count_max <= _FEW and not _is_compressed(topic, chunk):
+    if count_max <= _FEW and (chunk.is_plain(topic) or is_small(chunk.data, _SMALL_SIZE)):
         return records_in(topic, chunk, offset, count_max=count_max, size_max=size_max)
     return await asyncio.to_thread(records_in, topic, chunk, offset, count_max=count_max, size_max=size_max)
-
-
-def _is_compressed(topic: TopicMetadata, chunk: Chunk) -> bool:
-    """Whether any batch has to be decompressed."""
-    if chunk.is_plain(topic):
-        return False
-    return any(header.compression != Compression.NONE for _, header in batches.headers(chunk.data))
 
 
 async def offset_of_last(logs: TopicLogs, partition: TopicPartition, count: int) -> int:

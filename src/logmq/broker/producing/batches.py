@@ -98,9 +98,10 @@ def append_of(
 
 def _check_batches(topic: TopicMetadata, found: _Found, *, transactional: bool) -> None:
     limit = topic.settings.message_size_max_bytes
+    size_max = limit + batches.HEADER_SIZE
     for _, header in found:
-        if batches.LENGTH_SIZE + header.length > limit + batches.HEADER_SIZE:
-            raise MessageTooLarge(header.size, limit)
+        if batches.LENGTH_SIZE + header.length > size_max or -header.leader_epoch > size_max:  # `counted_size`, faster
+            raise MessageTooLarge(header.counted_size, limit)
         if header.attributes & batches.TRANSACTIONAL:
             if topic.format is Format.PLAIN:
                 raise InvalidBatch(

@@ -6,7 +6,12 @@ changed; it keeps its producer, its sequence numbers, its timestamps and its com
 
 from __future__ import annotations
 
-from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_BATCH_SIZE, JOB_HEADERS_COMPRESSED_SIZE
+from logmq.limits import (
+    DECOMPRESSED_SIZE_MAX,
+    JOB_HEADERS_BATCH_SIZE,
+    JOB_HEADERS_COMPRESSED_SIZE,
+    JOB_HEADERS_EXPANSION_MAX,
+)
 from logmq.model import Octets
 from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, BatchHeader, Compression
@@ -16,8 +21,6 @@ from logmq.records.records import decode, encode_fields
 
 _END_SIZE = 4096
 """How much of a large batch is searched in any case. Headers come last in a record."""
-_EXPANSION_MAX = 64
-"""A batch that expands more is left to the queue to check, so that the work stays in proportion to the request."""
 
 
 def with_due_times(
@@ -44,7 +47,7 @@ def _may_have_job_headers(header: BatchHeader, batch: Octets, has_queues: bool) 
         return may_have_job_headers(bytes(batch if is_searched else batch[-_END_SIZE:]))
     if not has_queues and len(batch) > JOB_HEADERS_COMPRESSED_SIZE:
         return False
-    size_max = min(DECOMPRESSED_SIZE_MAX, _EXPANSION_MAX * header.size)
+    size_max = min(DECOMPRESSED_SIZE_MAX, JOB_HEADERS_EXPANSION_MAX * header.size)
     try:
         return may_have_job_headers(decompress(header.compression, bytes(batch[HEADER_SIZE:]), size_max))
     except CannotDecompress:

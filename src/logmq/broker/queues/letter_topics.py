@@ -17,14 +17,16 @@ from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.holds import age_max_ms
 from logmq.broker.queues.letter_lookup import HEADER_PREFIX, header
+from logmq.broker.queues.split import body_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
-from logmq.limits import GIB, KIB, READ_SIZE, TOPIC_NAME_SIZE_MAX
+from logmq.limits import GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.records import batches
-from logmq.records.records import encode_headers
+from logmq.records.compression import CannotDecompress
+from logmq.records.records import MalformedRecord, encode_headers
 
 _log = logger(__name__)
 
@@ -127,7 +129,7 @@ def _is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
 
 
 async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
-    """The broker does not compress letters, so counting a header is enough, and much faster than decoding them."""
+    """Counting a header in the bytes is enough, and much faster than decoding the letters."""
     mark = encode_headers([header("topic", topic)])[1:]  # without the number of headers
     await logs.refresh_bounds(letters.partitions())
     for partition in letters.partitions():
@@ -135,10 +137,13 @@ async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: s
         try:
             while (chunk := await logs.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
                 for position, batch in batches.headers(chunk.data):
-                    if chunk.data.count(mark, position, position + batch.size) < batch.record_count:
+                    body = body_of(batch, chunk.data[position : position + batch.size], SHOWN_BATCH_SIZE_MAX)
+                    if body.count(mark) < batch.record_count:
                         return False
+                    if batch.compression:
+                        await asyncio.sleep(0)
                 offset = chunk.next_offset
                 await asyncio.sleep(0)
-        except Damaged:
+        except (Damaged, CannotDecompress, MalformedRecord):
             return False
     return True

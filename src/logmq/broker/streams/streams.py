@@ -45,7 +45,7 @@ class Streams:
 
     async def _load(self, partition: TopicPartition) -> StreamTable:
         """Read the table, and finish what a crash interrupted."""
-        table = StreamTable(self._store, partition, self.logs.records, self._clock)
+        table = StreamTable(self._store, partition, self.logs, self._clock)
         await table.load()
         for stream in table:
             if stream.row.deleted and self._topic_or_none(stream) is not None:

@@ -10,11 +10,12 @@ import msgspec
 
 from logmq.broker.streams.state import DurableStream, ProducerRow, Row, StreamProducer
 from logmq.broker.tables.table import Table, write_together
+from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.limits import STREAM_PRODUCERS_MAX
 from logmq.model import TopicPartition
 from logmq.storage.calls import all_stored
-from logmq.storage.engine import Append, LogStore, RecordStore
+from logmq.storage.engine import Append, LogStore
 
 TABLE = "__durable_streams"
 _ROW_SIZE_TYPICAL = 300
@@ -25,10 +26,10 @@ _ROWS = msgspec.json.Decoder(Row | ProducerRow)
 class StreamTable(Table[Row | ProducerRow]):
     """All streams, by name."""
 
-    def __init__(self, store: LogStore, partition: TopicPartition, records: RecordStore, clock: Clock) -> None:
-        """`records` has the partitions of all brokers."""
+    def __init__(self, store: LogStore, partition: TopicPartition, logs: TopicLogs, clock: Clock) -> None:
+        """`logs` has the partitions of all brokers."""
         super().__init__(store, partition)
-        self._records = records
+        self._logs = logs
         self._clock = clock
         self._streams: dict[str, DurableStream] = {}
         self._forks: Counter[int] = Counter()
@@ -68,10 +69,10 @@ class StreamTable(Table[Row | ProducerRow]):
         afterwards. Durability: as an append, when it returns. Raises: LogMQError: nothing is stored, or only records.
         """
         if records is not None and rows and self.store.leads(records.partition):
-            await write_together(self.store, [records], [(self, rows)])
+            await write_together(self.store, await self._logs.compressor.compress([records]), [(self, rows)])
             return
         if records is not None:
-            all_stored(await self._records.append([records]))
+            all_stored(await self._logs.records.append([records]))
         await self.write(rows)
 
     def close(self) -> None:

@@ -8,7 +8,7 @@ transactional id names this broker, so that the coordinator need not wait for th
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from uuid import uuid4
 
@@ -81,6 +81,7 @@ class AtomicWriter:
         group_admin: GroupAdmin,
         transactions: Transactions,
         running: RunningWrites,
+        compress: Callable[[Sequence[Append]], Awaitable[Sequence[Append]]],
     ) -> None:
         """`own` has what this broker leads, `records` the partitions of all brokers; the same for the groups."""
         self._own = own
@@ -89,6 +90,7 @@ class AtomicWriter:
         self._group_admin = group_admin
         self._transactions = transactions
         self._running = running
+        self._compress = compress
         self._idle: list[tuple[str, ProducerIdentity]] = []
 
     async def store(self, appends: Sequence[Append], offsets: Offsets) -> list[Appended]:
@@ -99,7 +101,7 @@ class AtomicWriter:
         """
         led = [*(append.partition for append in appends), *map(self._groups.partition_of, offsets)]
         if all(map(self._own.leads, led)):
-            return await self._at_once(appends, offsets)
+            return await self._at_once(await self._compress(appends), offsets)
         for partition in led:
             with suppress(NotLeader):
                 self._own.bounds(partition)  # raises if nobody leads it because its topic was just dropped

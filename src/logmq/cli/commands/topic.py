@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, cast
 
@@ -27,7 +27,8 @@ from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.cli.topic_copy import convert, copy
 from logmq.client.address import Address
 from logmq.client.listings import NoListing, listed_topics
-from logmq.model import Format
+from logmq.errors import LogMQError
+from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.wire.http.topics import (
     ALTER_TOPIC,
     CREATE_TOPIC,
@@ -107,7 +108,7 @@ def create(
     body = NewTopic(topic, partitions, format, {**others})
     over_text.change(server, lambda client: client.create(topic, partitions, chosen), lambda: CREATE_TOPIC(body))
     click.echo(f"created topic {topic}", err=True)
-    _report_ignored(chosen)
+    _report_ignored(server, topic, chosen)
 
 
 @topic.command()
@@ -116,12 +117,17 @@ def create(
 @format_option
 def describe(topic: str, server: Address, output: OutputFormat) -> None:
     """Show a topic's settings, partitions and open transactions."""
-    details = details_of(server, DESCRIBE_TOPIC(topic=topic))
-    document = over_text.topic(server, topic) if details is None else _document(details)
+    document = _describe(server, topic)
     if output is OutputFormat.JSON:
         print_json(msgspec.to_builtins(document))
     else:
         _print_description(document)
+    _report_unused_codec(document, {name: one["value"] for name, one in document["settings"].items()})
+
+
+def _describe(server: Address, topic: str) -> dict[str, Any]:
+    details = details_of(server, DESCRIBE_TOPIC(topic=topic))
+    return over_text.topic(server, topic) if details is None else _document(details)
 
 
 @topic.command()
@@ -147,7 +153,7 @@ def alter(
         server, lambda client: client.alter(topic, partitions, chosen), lambda: ALTER_TOPIC(body, topic=topic)
     )
     click.echo(f"altered topic {topic}", err=True)
-    _report_ignored(chosen)
+    _report_ignored(server, topic, chosen)
 
 
 def _partition_count(option: int | None, settings: dict[str, str]) -> int | None:
@@ -186,12 +192,20 @@ def empty(topic: str, yes: bool, server: Address) -> None:
     click.echo(f"emptied topic {topic}", err=True)
 
 
-def _report_ignored(settings: Iterable[str]) -> None:
+def _report_ignored(server: Address, topic: str, settings: dict[str, str]) -> None:
     from logmq.config.ignored_settings import IGNORED_SETTINGS  # noqa: PLC0415 - a list of topics needs no settings
 
     for name in settings:
         if name in IGNORED_SETTINGS:
             click.echo(f"{name} has no effect: it is only stored for Kafka clients", err=True)
+    if asks_for_compression(settings):
+        with suppress(LogMQError):  # the change has been made, even if the user may not describe the topic
+            _report_unused_codec(_describe(server, topic), settings)
+
+
+def _report_unused_codec(document: dict[str, Any], settings: dict[str, str]) -> None:
+    if document["format"] == Format.PLAIN and asks_for_compression(settings):
+        click.echo(plain_compression_warning(document["name"]), err=True)
 
 
 # -- output ----------------------------------------------------------------------------------------------------

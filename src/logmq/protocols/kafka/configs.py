@@ -99,13 +99,13 @@ _EFFECTIVE = {
     "min.cleanable.dirty.ratio": (Type.DOUBLE, "log.cleaner.min.cleanable.ratio"),
     "key.encoding": (Type.STRING, "log.key.encoding"),
     "value.encoding": (Type.STRING, "log.value.encoding"),
+    "compression.type": (Type.STRING, "compression.type"),
+    "compression.gzip.level": (Type.INT, "compression.gzip.level"),
+    "compression.lz4.level": (Type.INT, "compression.lz4.level"),
+    "compression.zstd.level": (Type.INT, "compression.zstd.level"),
 }
 
 _IGNORED_BROKER_NAMES = {
-    "compression.gzip.level": "compression.gzip.level",
-    "compression.lz4.level": "compression.lz4.level",
-    "compression.type": "compression.type",
-    "compression.zstd.level": "compression.zstd.level",
     "file.delete.delay.ms": "log.segment.delete.delay.ms",
     "flush.messages": "log.flush.interval.messages",
     "flush.ms": "log.flush.interval.ms",

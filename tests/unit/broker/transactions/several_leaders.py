@@ -13,6 +13,7 @@ from tests.contract.stores import Bench, make_backend
 from tests.unit.broker.groups.surroundings import StillMeta
 from tests.unit.peers.network import Broker, Network
 
+from logmq.broker.compressor import Compressor
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.settings import GroupSettings
@@ -50,7 +51,10 @@ class Member:
         self.transactions = Transactions(
             own, broker.routed, known, self.groups, self.admin, new_id, running.is_abandoned, bench.clock, broker.router
         )
-        self.atomic_writer = AtomicWriter(own, broker.routed, self.groups, self.admin, self.transactions, running)
+        compress = Compressor(broker.routed, known).compress
+        self.atomic_writer = AtomicWriter(
+            own, broker.routed, self.groups, self.admin, self.transactions, running, compress
+        )
         for feature in (self.admin, self.transactions, running):
             broker.router.serve(feature)
 

@@ -361,3 +361,14 @@ async def test_a_thousand_partitions(staged: Stage) -> None:
     await eventually(lambda: reader.order() == [sent])
     assert staged.broker.waits == 0
     assert len((await writer.ask("metadata", 12, **metadata_fields("wide"))).topics[0].partitions) == 1000
+
+
+@pytest.mark.parametrize(("version", "codec"), [(4, 0), (9, 0), (10, 4)])
+async def test_versions_before_zstd_get_uncompressed_batches(staged: Stage, version: int, codec: int) -> None:
+    await staged.broker.topics.create("t", format=Format.BATCH, overrides={"compression.type": "zstd"})
+    client = staged.session()
+    await put(client, "t", batch(b"x" * 1000))
+    response = await client.ask("fetch", version, **fetch_fields("t", {0: 0}))
+    data = response.responses[0].partitions[0].records
+    assert [header.compression for _, header in headers(data)] == [codec]
+    assert [record.value for record in decode(data, 2000)] == [b"x" * 1000]

@@ -13,7 +13,7 @@ from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, tak
 from logmq.broker.topics import DEFAULT
 from logmq.config import TOPIC_SETTINGS
 from logmq.config.ignored_settings import IGNORED_SETTINGS
-from logmq.model import Format, TopicMetadata
+from logmq.model import Format, TopicMetadata, plain_compression_warning
 from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
@@ -181,12 +181,15 @@ def _partition(snapshot: Snapshot, count: RecordCount | None) -> PartitionAnswer
 
 
 def _settings(topic: TopicMetadata) -> list[SettingAnswer]:
+    meanings = {name: setting.meaning for name, setting in TOPIC_SETTINGS.items()}
+    if topic.format is Format.PLAIN:
+        meanings["compression.type"] = plain_compression_warning(topic.name)
     acting = [
         SettingAnswer(
             setting.name,
             setting.kind.show(getattr(topic.settings, setting.default)),
             "topic" if setting.name in topic.overrides else "default",
-            setting.meaning,
+            meanings[setting.name],
         )
         for setting in TOPIC_SETTINGS.values()
     ]

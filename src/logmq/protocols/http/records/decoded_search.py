@@ -14,6 +14,8 @@ from logmq.limits import SHOWN_BATCH_SIZE_MAX
 from logmq.model import TopicMetadata
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.records.stored_records import RecordView, encodings_of
+from logmq.records.batches import HEADER_SIZE, headers
+from logmq.records.compression import CannotDecompress, decompress
 from logmq.records.records import BatchRecord
 from logmq.storage.engine import Chunk
 
@@ -39,7 +41,8 @@ async def search_decoded(
 ) -> Scanned:
     """As `search`, in stored and decoded keys and values. Raises: UnreadableBatch."""
     decoder, encodings = await context.decoder(), encodings_of(topic, view)
-    if decoder.shows_what_is_stored(chunk.data, *encodings):
+    data = chunk.data if chunk.is_plain(topic) else await asyncio.to_thread(_uncompressed, chunk.data)
+    if data is not None and decoder.shows_what_is_stored(data, *encodings):
         return await asyncio.to_thread(search, topic, chunk, offset, until, text, matches_max)
     records, next_offset = await asyncio.to_thread(
         records_in, topic, chunk, offset, count_max=_SLICE_COUNT_MAX, size_max=SHOWN_BATCH_SIZE_MAX
@@ -75,3 +78,15 @@ def _matches(
 def _text(field: DecodedPayload) -> bytes | None:
     """The decoded field; None if it equals the stored bytes."""
     return None if field.encoding in _AS_STORED else bytes(field.value)
+
+
+def _uncompressed(data: bytes) -> bytes | None:
+    """The records of these batches; None if they are invalid or too large."""
+    bodies = bytearray()
+    for position, header in headers(data):
+        body = data[position + HEADER_SIZE : position + header.size]
+        try:
+            bodies += decompress(header.compression, body, max(0, SHOWN_BATCH_SIZE_MAX - len(bodies)))
+        except CannotDecompress:
+            return None
+    return bytes(bodies)

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError, OffsetOutOfRange
-from logmq.limits import MIB
+from logmq.limits import MIB, SHOWN_BATCH_SIZE_MAX
 from logmq.model import OFFSETS_TOPIC, Bounds, TopicMetadata, TopicPartition
 from logmq.protocols.kafka.api import FETCH
 from logmq.protocols.kafka.context import KafkaContext
@@ -42,12 +42,15 @@ from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
 from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.records import batches
+from logmq.records.batches import Compression
+from logmq.records.compression import CannotDecompress, decompress, with_codec
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Aborted, Chunk, PlannedRead
 from logmq.storage.prefetching import Prefetcher
 from logmq.turns import Turns
 from logmq.wire.kafka_writer import count_of, string_of
 
+_ZSTD_SINCE = 10
 _HINTS_SINCE = 16
 _LEADER_TAG = 1
 _I32 = struct.Struct(">i")
@@ -145,7 +148,7 @@ async def _fetch(frame: Frame, request: FetchRequest, context: KafkaContext) -> 
         if topics_version != broker.topics.version:  # an id must not lead to a new topic of the same name
             topics_version = broker.topics.version
             requested = await _requested_partitions(request, context)
-        read = await _read_all(requested, size_max, committed_only, context)
+        read = await _read_all(requested, size_max, committed_only, frame.version, context)
         left_s = deadline - loop.time()
         if read.size and not read.has_records:
             read.size = 0
@@ -213,7 +216,7 @@ async def _requested_partitions(request: FetchRequest, context: KafkaContext) ->
 
 
 async def _read_all(
-    requested: list[Requested | None], size_max: int, committed_only: bool, context: KafkaContext
+    requested: list[Requested | None], size_max: int, committed_only: bool, version: int, context: KafkaContext
 ) -> _Reading:
     """Read one partition after another, up to `size_max` bytes.
 
@@ -234,7 +237,7 @@ async def _read_all(
             continue
 
         at_least_one = left == size_max
-        read = await _read(one, max(0, min(one.size_max, left)), at_least_one, committed_only, context)
+        read = await _read(one, max(0, min(one.size_max, left)), at_least_one, committed_only, version, context)
         reading.add(read)
         reading.ends[one.partition] = read.bounds.last_stable_offset if committed_only else read.bounds.high_watermark
         if read.more and left < one.size_max and not at_least_one and store.is_remote:
@@ -253,7 +256,7 @@ def _planned(context: KafkaContext, requested: Requested | None) -> PlannedRead 
 
 
 async def _read(
-    requested: Requested, size_max: int, at_least_one: bool, committed_only: bool, context: KafkaContext
+    requested: Requested, size_max: int, at_least_one: bool, committed_only: bool, version: int, context: KafkaContext
 ) -> Fetched:
     broker = context.broker
     access = context.access
@@ -281,6 +284,8 @@ async def _read(
                 chunk, size_max, encode, at_least_one=at_least_one, leader_epoch=broker.epochs.current
             )
         else:
+            if version < _ZSTD_SINCE and _has_zstd(chunk):
+                chunk = await asyncio.to_thread(_without_zstd, chunk, size_max)
             data, next_offset = _whole_batches(chunk, size_max, end, at_least_one=at_least_one)
         aborted = (
             broker.led.aborted(requested.partition, requested.offset, next_offset) if committed_only and data else ()
@@ -308,6 +313,31 @@ async def _chunk(broker: BrokerCore, topic: TopicMetadata, requested: Requested,
             if has_records(chunk.data) or not offset < chunk.next_offset < end:
                 return chunk
             offset = chunk.next_offset
+
+
+def _has_zstd(chunk: Chunk) -> bool:
+    return any(header.compression == Compression.ZSTD for _, header in batches.headers(chunk.data))
+
+
+def _without_zstd(chunk: Chunk, size_max: int) -> Chunk:
+    """The first `size_max` bytes or so of a chunk, for a client that may be older than zstd.
+
+    Kafka refuses such a fetch. Here it worked while `compression.type` was ignored, so it has to keep working.
+    """
+    pieces = []
+    for position, header in batches.headers(chunk.data):
+        batch = chunk.data[position : position + header.size]
+        if header.compression == Compression.ZSTD:
+            try:
+                body = decompress(header.compression, batch[batches.HEADER_SIZE :], SHOWN_BATCH_SIZE_MAX)
+                batch = with_codec(header, Compression.NONE, body)
+            except CannotDecompress:
+                size_max = 0  # its producer made it so. One such attempt is enough for a response
+        pieces.append(batch)
+        size_max -= len(batch)
+        if size_max <= 0:
+            return replace(chunk, data=b"".join(pieces), next_offset=header.next_offset)
+    return replace(chunk, data=b"".join(pieces))
 
 
 def _whole_batches(chunk: Chunk, size_max: int, end: int, *, at_least_one: bool) -> tuple[bytes, int]:

@@ -1,0 +1,233 @@
+"""Applies `compression.type` to appends on their way to the store, whichever protocol they came by.
+
+It runs after all checks, so size limits and quotas apply to what the client sent. Only the codec of a batch changes: it
+keeps its records, its producer and its sequence numbers. Nothing is refused here. A batch is stored as it came if it
+would not shrink, cannot be decompressed, or would grow beyond `max.message.bytes`.
+
+Small appends are compressed at once, and others on a thread. Meanwhile later appends to the same partitions wait for
+their turn, and those to other partitions pass.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from itertools import accumulate
+
+from msgspec.structs import replace
+
+from logmq.background import Tasks
+from logmq.broker.topics import Topics
+from logmq.errors import LogMQError, Throttled, Unavailable, UnknownPartition
+from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, SHOWN_BATCH_SIZE_MAX
+from logmq.log_relay import logger
+from logmq.model import Format, Octets, TopicMetadata, TopicPartition, TopicSettings
+from logmq.records import batches
+from logmq.records.batches import CONTROL, HEADER_SIZE, BatchHeader, Compression
+from logmq.records.compression import CODECS, CannotDecompress, decompress, is_small, shrink, with_codec
+from logmq.storage.calls import PendingCall
+from logmq.storage.engine import Append, Appending, RecordStore
+from logmq.storage.waiters import set_outcome
+
+_log = logger(__name__)
+
+_INLINE_SIZE_MAX = 16 * KIB
+_INLINE_LEVEL_MAX = 9
+"""Within both, compressing takes about as long as handing the work to a thread and back."""
+_THREAD_COUNT_MAX = 2
+
+_Target = tuple[Append, TopicMetadata | None]
+"""An append, and its topic at the time of the call."""
+
+
+class Compressor:
+    """Compresses the appends to a store. Not thread-safe."""
+
+    def __init__(self, store: RecordStore, topics: Topics) -> None:
+        """Takes the place of the store's `append` and `backpressure`. A wrapper would slow all other calls down."""
+        self._topics = topics
+        self._size_max = topics.config.append_queue_size_bytes
+        self._held_size = 0
+        self._last_held: dict[TopicPartition, asyncio.Task[None]] = {}
+        """For each partition with appends that are held here, the task that passes the last one on."""
+        self._capacity: asyncio.Future[None] | None = None
+        self._threads = asyncio.Semaphore(_THREAD_COUNT_MAX)
+        self._tasks = Tasks()
+
+        self._store_append = store.append
+        self._store_backpressure = store.backpressure
+        store.append = self._append  # type: ignore[method-assign]
+        store.backpressure = self._backpressure  # type: ignore[method-assign]
+
+    async def compress(self, appends: Sequence[Append]) -> Sequence[Append]:
+        """Compress in advance, for commits that also have rows of a table. In a cluster, those bypass the store.
+
+        Raises: UnknownPartition: a topic was dropped meanwhile.
+        """
+        targets = self._targets(appends)
+        if _is_quick(targets):
+            return _recode(targets)
+        async with self._threads:
+            recoded = await asyncio.to_thread(_recode, targets)
+        for error in self._dropped(targets).values():
+            raise error
+        return recoded
+
+    async def flush(self) -> None:
+        """Wait until the appends that are held now have reached the store."""
+        await self._tasks.wait()
+
+    def _append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> Appending:
+        for append in appends:  # every message passes here, so this makes no Python calls
+            topic = self._topics.by_name.get(append.partition.topic)
+            if self._last_held or (topic is not None and topic.settings.compression_type != "producer"):
+                break
+        else:
+            return self._store_append(appends, atomic=atomic, at_once=at_once)
+
+        targets = self._targets(appends)
+        earlier = {self._last_held[one.partition] for one in appends if one.partition in self._last_held}
+        if not earlier and _is_quick(targets):
+            return self._store_append(_recode(targets), atomic=atomic, at_once=at_once)
+
+        call = PendingCall(appends, sum([len(one.data) for one in appends]), atomic=atomic)
+        if self._held_size >= 2 * self._size_max:
+            call.complete([Throttled("too many messages are waiting to be compressed")] * len(appends))
+            return call
+        self._held_size += call.size
+        task = self._tasks.start(self._append_later(call, targets, earlier))
+        for append in appends:
+            self._last_held[append.partition] = task
+        return call
+
+    def _backpressure(self) -> asyncio.Future[None] | None:
+        if self._held_size < self._size_max:
+            return self._store_backpressure()
+        if self._capacity is None:
+            self._capacity = asyncio.get_running_loop().create_future()
+        return self._capacity
+
+    async def _append_later(self, call: PendingCall, targets: list[_Target], earlier: set[asyncio.Task[None]]) -> None:
+        try:
+            for task in earlier:
+                await task
+            if _is_quick(targets):
+                await self._pass_on(call, targets, _recode(targets))
+            else:
+                async with self._threads:  # kept until the store has the result, which may be larger than the call
+                    await self._pass_on(call, targets, await asyncio.to_thread(_recode, targets))
+        except Exception as error:  # the caller must get an answer
+            _log.exception("an append could not be compressed")
+            call.complete([Unavailable(f"the messages could not be compressed: {error}")] * len(targets))
+        finally:
+            self._release(call)
+
+    async def _pass_on(self, call: PendingCall, targets: list[_Target], recoded: list[Append]) -> None:
+        if (drained := self._store_backpressure()) is not None:
+            await asyncio.shield(drained)
+
+        errors = self._dropped(targets)
+        kept = [append for number, append in enumerate(recoded) if number not in errors]
+        if errors and (call.atomic or not kept):
+            first_error = errors[min(errors)]
+            call.complete([errors.get(number, first_error) for number in range(len(targets))])
+            return
+
+        def complete(appending: Appending) -> None:
+            results = iter(appending.result())
+            call.complete([errors.get(number) or next(results) for number in range(len(targets))])
+
+        self._store_append(kept, atomic=call.atomic).add_done_callback(complete)
+
+    def _release(self, call: PendingCall) -> None:
+        for append in call.appends:
+            if self._last_held.get(append.partition) is asyncio.current_task():
+                del self._last_held[append.partition]
+        self._held_size -= call.size
+        if self._capacity is not None and self._held_size < self._size_max:
+            set_outcome(self._capacity, None, None)
+            self._capacity = None
+
+    def _targets(self, appends: Sequence[Append]) -> list[_Target]:
+        return [(append, self._topics.by_name.get(append.partition.topic)) for append in appends]
+
+    def _dropped(self, targets: list[_Target]) -> dict[int, LogMQError]:
+        """Errors for the appends whose topics are gone, by position. A new topic of that name must not get them."""
+        return {
+            number: UnknownPartition(topic.name, append.partition.index, 0)
+            for number, (append, topic) in enumerate(targets)
+            if topic is not None and self._topics.with_id(topic.id) is None
+        }
+
+
+def _codec_for(append: Append, topic: TopicMetadata) -> Compression | None:
+    """The codec that an append has to get; None if it stays as it is."""
+    name = topic.settings.compression_type
+    has_frames = topic.format is Format.PLAIN or append.timestamp_ms is None  # also if encoded before a conversion
+    if name == "producer" or has_frames or topic.internal:
+        return None
+    codec = CODECS.get(name, Compression.NONE)
+    if len(append.starts) == 1 and batches.header_at(append.data, 0).compression == codec:
+        return None
+    return codec
+
+
+def _is_quick(targets: list[_Target]) -> bool:
+    """Whether `_recode` may run on the event loop."""
+    pieces = []
+    for append, topic in targets:
+        if topic is not None and _codec_for(append, topic) is not None:
+            if (topic.settings.compression_level or 0) > _INLINE_LEVEL_MAX:
+                return False
+            pieces.append(append.data)
+    return sum(map(len, pieces)) <= _INLINE_SIZE_MAX and is_small(b"".join(pieces), _INLINE_SIZE_MAX)
+
+
+def _recode(targets: list[_Target]) -> list[Append]:
+    """The appends with the codecs of their topics. For any thread."""
+    recoder = _Recoder()
+    return [recoder.append(append, topic) for append, topic in targets]
+
+
+class _Recoder:
+    """Changes the codec of one call's batches. They share a limit on decompression, as each may expand enormously."""
+
+    def __init__(self) -> None:
+        self._size_left = DECOMPRESSED_SIZE_MAX
+
+    def append(self, append: Append, topic: TopicMetadata | None) -> Append:
+        if topic is None or (codec := _codec_for(append, topic)) is None:
+            return append
+        view = memoryview(append.data)
+        pieces = [
+            self._batch(header, view[position : position + header.size], codec, topic.settings)
+            for position, header in batches.headers(view)
+        ]
+        starts = list(accumulate(map(len, pieces[:-1]), initial=0))
+        return replace(append, data=b"".join(pieces), starts=starts)
+
+    def _batch(self, header: BatchHeader, batch: Octets, codec: Compression, settings: TopicSettings) -> Octets:
+        if header.compression == codec or header.attributes & CONTROL:
+            return batch
+        body = self._body(header, batch)
+        if body is not None and codec is not Compression.NONE:
+            body = shrink(codec, body, settings.compression_level)
+        if body is None or len(body) > max(settings.message_size_max_bytes, len(batch) - HEADER_SIZE):
+            return batch
+        return with_codec(header, codec, body)
+
+    def _body(self, header: BatchHeader, batch: Octets) -> bytes | None:
+        """The uncompressed records; None if they are invalid or too large."""
+        stored = bytes(batch[HEADER_SIZE:])
+        if not header.compression:
+            return stored
+        size_max = min(self._size_left, SHOWN_BATCH_SIZE_MAX)
+        try:
+            body = decompress(header.compression, stored, size_max)
+        except CannotDecompress:
+            self._size_left -= size_max
+            return None
+        self._size_left -= len(body)
+        if len(body) < header.record_count * batches.RECORD_SIZE_MIN:
+            return None  # without compression, its header would be invalid
+        return body

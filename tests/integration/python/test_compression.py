@@ -1,0 +1,135 @@
+"""Compression by the client, and by the broker for every way in which messages arrive."""
+
+import socket
+from random import Random
+
+import httpx
+import pytest
+from tests.integration.python.logs import opened
+from tests.support.waiting import until
+
+import logmq
+from logmq.django.options import Options
+from logmq.records.compression import CODECS
+from logmq.results.namespace import Namespace, Url
+
+TEXT = "word-" * 8_000
+VALUE = TEXT.encode()
+ZSTD = {"compression.type": "zstd"}
+
+
+def check_compressed(log, name, count):
+    """The topic has `count` times `VALUE`, in less space than one of them takes."""
+    assert [one.value for one in log.topic(name).read()] == [VALUE] * count
+    assert sum(one.size_bytes for one in log.describe_topic(name).partitions) < len(VALUE)
+
+
+def send_from_python(log, name):
+    """Send six messages. The second `send` of a blocking client is a direct one."""
+    topic = log.topic(name)
+    topic.send(VALUE)
+    topic.send(VALUE)
+    topic.send_many([VALUE, VALUE])
+    with topic.buffered() as buffer:
+        buffer.send(VALUE)
+    with log.transaction() as transaction:
+        transaction.send(topic, VALUE)
+
+
+def send_by_every_protocol(address, name):
+    """Send nine messages."""
+    with logmq.Client(address) as log:
+        send_from_python(log, name)
+    with socket.create_connection(tuple(address.split(":"))) as link:
+        link.sendall(f"PRODUCE {name} {TEXT}\n".encode())
+        assert link.recv(100).startswith(b"OK")
+    with httpx.Client(base_url=f"http://{address}", verify=False, timeout=60) as http:
+        http.post(f"/topics/{name}/records", json={"value": TEXT}).raise_for_status()
+        http.post("/transactions", json={"records": [{"topic": name, "value": TEXT}]}).raise_for_status()
+
+
+@pytest.mark.parametrize(("kind", "codec"), [("AsyncClient", "zstd"), *(("Client", codec) for codec in CODECS)])
+def test_the_client_compresses_every_kind_of_send(broker, name, kind, codec):
+    with opened(kind, broker, broker.address, compression=codec) as log:
+        send_from_python(log, name)
+    check_compressed(broker, name, 6)
+
+
+@pytest.mark.parametrize("kind", [logmq.Client, logmq.AsyncClient])
+def test_an_unknown_codec_raises_at_once(broker, kind):
+    with pytest.raises(ValueError, match="unknown compression 'zip'; use one of gzip"):
+        kind(broker.address, compression="zip")
+
+
+def test_celery_and_django_pass_the_codec_on(broker):
+    with pytest.raises(ValueError, match="unknown compression"):
+        Options.parse({"COMPRESSION": "zip"})
+    namespace = Namespace.of(Url.parse(f"logmq://{broker.address}/app"), {"compression": "zstd"})
+    with namespace.log:
+        namespace.topic("queue", "q").send(VALUE)
+    check_compressed(broker, "app.queue.q", 1)
+
+
+def test_the_topic_compresses_whatever_the_protocol(broker, name):
+    broker.create_topic(name, settings=ZSTD)
+    send_by_every_protocol(broker.address, name)
+    broker.append(name, VALUE)
+    check_compressed(broker, name, 10)
+
+
+def test_dead_letters_are_compressed_and_deleted_with_their_topic():
+    with logmq.Broker(compression_type="zstd") as broker:
+        broker.topic("t").send(VALUE)
+        for job in broker.topic("t").jobs("g"):
+            job.reject("no")
+            break
+        until(lambda: "dlq.t.g" in broker.topics() and list(broker.topic("dlq.t.g").read()))
+        check_compressed(broker, "dlq.t.g", 1)
+        broker.delete_topic("t")
+        assert broker.topics() == []
+
+
+def test_ticks_of_schedules_are_compressed(logmq_broker, name):
+    logmq_broker.create_topic(name, settings=ZSTD)
+    logmq_broker.topic(name).schedule("s", VALUE, every=86_400)
+    logmq_broker.move_time(86_400)
+    until(lambda: list(logmq_broker.topic(name).read()))
+    check_compressed(logmq_broker, name, 1)
+
+
+@pytest.mark.parametrize("codec", [None, "zstd"])
+def test_the_size_limit_applies_before_compression(broker, name, codec):
+    broker.create_topic(name, settings={**ZSTD, "max.message.bytes": 50_000})
+    with logmq.Client(broker.address, compression=codec) as log:
+        log.topic(name).send_many([VALUE] * 3)
+        with pytest.raises(logmq.MessageTooLarge):
+            log.topic(name).send(2 * VALUE)
+    check_compressed(broker, name, 3)
+
+
+@pytest.mark.parametrize("value", [b"x" * 300, VALUE, Random(1).randbytes(9000).hex().encode()], ids=len)
+def test_delays_become_due_times(broker, name, value):
+    with logmq.Client(broker.address, compression="zstd") as log:
+        log.topic(name).send(value, delay=60)
+        assert [list(one.headers) for one in log.topic(name).read()] == [["logmq-job-due"]]
+
+
+def test_a_compacted_topic_checks_and_finds_keys(broker, name):
+    broker.create_topic(name, settings={**ZSTD, "cleanup.policy": "compact"})
+    with logmq.Client(broker.address, compression="lz4") as log:
+        log.topic(name).send_many([b"old" * 100, b"new" * 100], key="k")
+        assert log.topic(name).get("k").value == b"new" * 100
+        with pytest.raises(logmq.RequestError, match="key"):
+            log.topic(name).send(VALUE)
+
+
+def test_a_plain_topic_accepts_the_setting_with_a_warning(broker, name, caplog):
+    with httpx.Client(base_url=f"http://{broker.address}", verify=False) as http:
+        http.post("/topics", json={"name": name, "format": "plain"}).raise_for_status()
+        with logmq.Client(broker.address, compression="zstd") as log:
+            log.alter_topic(name, settings=ZSTD)
+            log.topic(name).send(VALUE)
+            assert [one.value for one in log.topic(name).read()] == [VALUE]
+        warning = f"compression.type has no effect, because topic {name} is plain"
+        assert warning in http.get(f"/topics/{name}").text
+    assert any(warning in one.message for one in caplog.records if one.name.startswith("logmq.api"))

@@ -48,6 +48,8 @@ from logmq.wire.kafka_reader import MalformedMessage
 _BATCH_SIZE_MAX = 768 * KIB
 _BATCH_COUNT_MAX = 8_000
 """With what the batch adds to each record, both stay below the default `max.message.bytes`."""
+_INLINE_SIZE_MAX = 64 * KIB
+"""More is compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
 _REQUEST_LIMIT = 100 * MIB
 """By default a broker closes the connection at a larger request, without an answer."""
@@ -97,10 +99,9 @@ _NOBODY = _Nobody()
 class _Lane:
     """The messages for one partition."""
 
-    def __init__(self, route: Route, partition: int, codec: Compression) -> None:
+    def __init__(self, route: Route, partition: int) -> None:
         self.route = route
         self.partition = partition
-        self._codec = codec
         self.queue: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
@@ -111,6 +112,8 @@ class _Lane:
         """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
         self.numbering = Numbering()
         self._encoded = b""
+        self.is_compressed = False
+        """Whether the client's codec has been tried on the batch."""
 
     def __str__(self) -> str:
         return f"{self.route.topic}/{self.partition}"
@@ -137,9 +140,14 @@ class _Lane:
             self._encoded = encode_batch(
                 bodies[:count], times, producer, numbering.sequence, transactional=transactional
             )
-            if self._codec:
-                self._encoded = compress_batch(self._encoded, self._codec)
+            self.is_compressed = False
         return self._encoded
+
+    def set_compressed(self, original: bytes, compressed: bytes) -> None:
+        """Replace what `seal` has returned, unless that batch has been taken since."""
+        if self._encoded is original:
+            self._encoded = compressed
+            self.is_compressed = True
 
     def take(self) -> list[Outgoing]:
         """Remove the batch, whose outcome is known."""
@@ -474,7 +482,7 @@ class Sender:
                 misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
                 continue
             key = (route.topic, partition)
-            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition, self.codec))
+            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
             lane.queue += placed
             if lane not in self._busy:
                 self._schedule(lane)
@@ -541,6 +549,8 @@ class Sender:
         now_s = self._loop.time()
         batches: dict[str, list[tuple[int, bytes]]] = {}
         try:
+            if self.codec and not self._compress(producer, lanes, size_max):
+                return
             for lane in lanes:
                 if lane.queue or lane.batch:
                     batch = lane.seal(producer, size_max, transactional=transactional)
@@ -551,6 +561,33 @@ class Sender:
             link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, next(iter(request.sent), None), request)
         except Exception as error:
             self._attempted(lanes, dict.fromkeys(lanes, error))
+
+    def _compress(self, producer: ClientProducer, lanes: list[_Lane], size_max: int) -> bool:
+        """Seal and compress the lanes' batches. If that takes a while, return False, and schedule them afterwards."""
+        batches = {}
+        for lane in lanes:
+            if lane.queue or lane.batch:
+                batch = lane.seal(producer, size_max, transactional=bool(self._transactional_id))
+                if not lane.is_compressed:
+                    batches[lane] = batch
+
+        if sum(map(len, batches.values())) > _INLINE_SIZE_MAX:
+            self._start(self._compress_later(lanes, batches), partial(self._schedule, *lanes))
+            return False
+        for lane, batch in batches.items():
+            lane.set_compressed(batch, compress_batch(batch, self.codec))
+        return True
+
+    async def _compress_later(self, lanes: list[_Lane], batches: dict[_Lane, bytes]) -> None:
+        try:
+            for lane, batch in batches.items():
+                # This first wakes a blocking caller, which makes its next messages while the codec releases the GIL.
+                await asyncio.sleep(0)
+                lane.set_compressed(batch, compress_batch(batch, self.codec))
+        except Exception as error:
+            self._attempted(lanes, dict.fromkeys(lanes, error))
+        else:
+            self._schedule(*lanes)
 
     def _answered(self, lanes: list[_Lane], results: dict[_Lane, ProduceResult]) -> None:
         errors = {lane: error for lane, result in results.items() if (error := self._settle(lane, result)) is not None}

@@ -75,6 +75,14 @@ async def test_search_matches_decoded_values(tmp_path: Path, query: str) -> None
             assert (end["matches"], end["reason"]) == (count, reason)
 
 
+async def test_search_decodes_msgpack_in_compressed_batches(tmp_path: Path) -> None:
+    async with http_stage(tmp_path, compression_type="gzip") as http:
+        record = {"key": "k" * 500, "value": {"base64": "zTA5"}, "headers": {"content-type": "application/msgpack"}}
+        await http.post("t", {"records": [record]})
+        answer = await http.client.get("/topics/t/search?query=12345&decode=true")
+        assert events(answer.text)["end"]["matches"] == 1
+
+
 async def test_search_handles_a_mix_of_encoded_and_other_records(tmp_path: Path) -> None:
     """With a registry, records that name a schema are found among others, in their order."""
     async with schema_registry() as registry, http_stage(tmp_path, schema_registry=registry.address) as http:

@@ -18,7 +18,9 @@ from tests.unit.protocols.kafka.kafka_session import (
     stage,
 )
 
+from logmq.api.kafka.batches import compress_batch
 from logmq.protocols.kafka import connection as module
+from logmq.records.batches import Compression
 from logmq.wire.principals import ANONYMOUS
 
 VERSION = 9
@@ -49,6 +51,13 @@ async def test_an_answer_says_how_long_to_wait(made: Stage, version: int) -> Non
     assert first.throttle_time.total_seconds() == 0
     assert second.throttle_time.total_seconds() == 1
     assert second.responses[0].partition_responses[0].base_offset == 1
+
+
+async def test_what_the_python_client_compresses_counts_in_full(made: Stage) -> None:
+    await limit(made, produce=10_000)
+    data = compress_batch(batch(b"x" * 30_000), Compression.ZSTD)
+    answer = await made.session().ask("produce", VERSION, **produce_fields("t", data))
+    assert round(answer.throttle_time.total_seconds()) == 2
 
 
 async def test_the_next_request_waits(made: Stage) -> None:

@@ -77,6 +77,16 @@ def test_the_topic_compresses_whatever_the_protocol(broker, name):
     check_compressed(broker, name, 10)
 
 
+def test_pipelined_commands_are_answered_in_order_although_other_topics_pass(broker, name):
+    broker.create_topic(name, settings={"compression.type": "gzip"})
+    broker.create_topic(f"{name}-other")
+    lines = [f"PRODUCE {name} {number}{TEXT * 5}\nPRODUCE {name}-other {TEXT * 10}\n" for number in range(10)]
+    with socket.create_connection(tuple(broker.address.split(":"))) as link, link.makefile() as answers:
+        link.sendall("".join(lines).encode())
+        assert [int(answers.readline().split()[1]) for _ in range(20)] == sorted([*range(10)] * 2)
+    assert [int(one.value[:1]) for one in broker.topic(name).read()] == list(range(10))
+
+
 def test_dead_letters_are_compressed_and_deleted_with_their_topic():
     with logmq.Broker(compression_type="zstd") as broker:
         broker.topic("t").send(VALUE)

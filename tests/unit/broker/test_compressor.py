@@ -2,6 +2,7 @@
 
 from random import Random
 
+import cramjam
 import pytest
 from tests.support.batches import with_producer
 from tests.support.brokers import core_in
@@ -92,6 +93,9 @@ async def test_a_waiting_batch_does_not_reach_a_new_topic_of_the_same_name(broke
 @pytest.mark.parametrize(("codec", "low", "high"), [("zstd", "-100", "10"), ("gzip", "1", "9"), ("lz4", "9", "12")])
 async def test_levels_take_effect(broker, codec, low, high):
     text = b" ".join(Random(1).choices([b"one", b"two", b"three"], k=2000))
+    thorough = cramjam.lz4.compress_block(text, mode="high_compression")
+    if codec == "lz4" and len(thorough) == len(cramjam.lz4.compress_block(text)):
+        pytest.skip("old versions of cramjam ignore the level of lz4 blocks")
     for index, level in enumerate([low, high]):
         await broker.topics.alter("t", overrides={"compression.type": codec, f"compression.{codec}.level": level})
         await send(broker, batch(text), index)

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -42,11 +43,12 @@ from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.prefetching import look_up_all
 from logmq.storage.waiters import set_outcome
 from logmq.turns import in_turns, uninterrupted
-from logmq.wire.jobs import Ack, JobId, JobState, Taken, TakeRequest
+from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Taken, TakeRequest
 
 _LETTERS_INTERVAL_S = 10.0
 """How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
 _LOADED_PER_TURN = 10
+_SAME_LOCK_AND_OUTCOME = attrgetter("topic", "partition", "token", "outcome")
 _SERVED_TURN = attrgetter("queue.served_turn")
 
 
@@ -524,19 +526,38 @@ class QueueCoordinator:
         """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
         errors: list[LogMQError | None] = []
         failing: list[ServedQueue] = []
-        for ack in acks:
-            try:
-                served = self.find(group, ack.topic)
-                served.queue.advance()
-                dead_before = served.queue.counters.dead
-                served.queue.acknowledge(worker, ack)
-            except LogMQError as error:
-                errors.append(error)
-                continue
-            errors.append(None)
-            if served.queue.counters.dead > dead_before:
-                failing.append(served)
+        for _, run in groupby(acks, key=_SAME_LOCK_AND_OUTCOME):
+            alike = list(run)
+            # A worker reports each job by itself, but finishing all jobs of a lock costs little more than one.
+            if (merged := _merged(alike)) is not None and self._apply(group, worker, merged, failing) is None:
+                errors += [None] * len(alike)
+            else:
+                errors += [self._apply(group, worker, ack, failing) for ack in alike]
+
         await self.log.flush()  # also for a refusal: a client may take "already finished" for a confirmation
         for served in failing:
             await served.dead_letters.wait()
         return errors
+
+    def _apply(self, group: str, worker: str, ack: Ack, failing: list[ServedQueue]) -> LogMQError | None:
+        """Apply all of an acknowledgement or none. If it makes dead letters, its queue is added to `failing`."""
+        try:
+            served = self.find(group, ack.topic)
+            served.queue.advance()
+            dead_before = served.queue.counters.dead
+            served.queue.acknowledge(worker, ack)
+        except LogMQError as error:
+            return error
+        if served.queue.counters.dead > dead_before:
+            failing.append(served)
+        return None
+
+
+def _merged(alike: list[Ack]) -> Ack | None:
+    """One acknowledgement in place of several, if they finish different jobs."""
+    if len(alike) == 1 or alike[0].outcome is not Outcome.DONE:
+        return None
+    offsets = [offset for ack in alike for offset in ack.offsets]
+    if len(set(offsets)) < len(offsets):
+        return None
+    return replace(alike[0], offsets=offsets)

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.unit.broker.queues.rig import Rig, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
+
+from logmq.errors import JobFinished
+from logmq.wire.jobs import Ack, Outcome, TakeRequest
 
 
 @on_one_broker
@@ -36,3 +39,20 @@ async def test_a_worker_that_starts_to_wait_ends_the_pause(rig: Rig) -> None:
 
     await rig.send(b"awaited")
     assert await asyncio.wait_for(waiting, 0.005) == [b"awaited"]
+
+
+@on_one_broker
+async def test_each_acknowledgement_of_one_lock_gets_its_own_answer(rig: Rig) -> None:
+    async def finish(*offsets: int) -> list[object]:
+        acks = [Ack(TOPIC, 0, [offset], Outcome.DONE, taken.token) for offset in offsets]
+        return [error and type(error) for error in await rig.broker.queues.acknowledge(GROUP, "", acks)]
+
+    await rig.create()
+    await rig.send(*[b"job"] * 6)
+    (taken,) = await rig.broker.queues.take(GROUP, TakeRequest({TOPIC: None}, "worker", 6))
+
+    assert await finish(1, 0) == [None, None]
+    assert await finish(2, 0, 3) == [None, JobFinished, None]
+    assert await finish(4, 4) == [None, JobFinished]
+    await rig.restart(crash=True)
+    assert await finish(0, 1, 5) == [JobFinished, JobFinished, None]

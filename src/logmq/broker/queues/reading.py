@@ -40,6 +40,8 @@ _RECORD_OVERHEAD_SIZE = 15
 _READS_PER_TURN = 20
 _IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
+_COUNTED_SIZE_MIN = 16 * KIB
+"""Live traffic makes a window for each message, and thousands of them would lengthen the garbage collector's pauses."""
 _first_offset = attrgetter("chunk.first_offset")
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
@@ -357,7 +359,7 @@ class JobReader:
         if not counted:
             windows = self._windows.setdefault(source, [])
             windows.insert(bisect_right(windows, window.chunk.first_offset, key=_first_offset), window)
-        size = window.size + 200 * len(window.offsets) + KIB
+        size = max(window.size + 200 * len(window.offsets) + KIB, _COUNTED_SIZE_MIN)
         self._sizes[window] = source, size
         self._size += size - counted
         while self._size > QUEUE_CACHE_SIZE and len(self._sizes) > 1:

@@ -15,11 +15,12 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 from functools import partial
 from multiprocessing.connection import Connection
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import uvloop
 
-from bench.steady.clients import Client
+if TYPE_CHECKING:
+    from bench.steady.clients import Client
 
 LATENCY_MAX_S = 0.02
 _MESSAGE = struct.Struct("d92x")

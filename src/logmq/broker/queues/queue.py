@@ -78,6 +78,8 @@ _BLOCK_WEIGHT = 16
 _LOCK_WEIGHT = 10
 """Ending a lock takes as long as retrying this many of its jobs."""
 _SUSPECT_ATTEMPTS = 2
+_EXPIRY_PREFIX = "the lock of worker "
+"""Begins the reason for an expired lock. Stored reasons are recognised by it, so it must not change."""
 
 
 def unknown_attempt(topic: str, id: JobId) -> LockLost:
@@ -269,10 +271,14 @@ class Queue:
             budget -= _LOCK_WEIGHT + len(lock.attempts)
             for worker, offsets in lock.by_worker().items():
                 self.counters.expired += len(offsets)
-                reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
+                reason = f"{_EXPIRY_PREFIX}{worker} expired after {lock.duration_ms} ms"
                 self._retry(lock, offsets, reason, None, now_ms - round((now_s - lock.expires_s) * 1000))
                 self._note_ending(lock, offsets, None)
         self.wake()
+
+    def has_lost_worker(self, id: JobId) -> bool:
+        """Whether a job's last attempt ended with an expired lock."""
+        return self.state.errors.get(id, "").startswith(_EXPIRY_PREFIX)
 
     # -- handing out jobs --------------------------------------------------------------------------------------------
 

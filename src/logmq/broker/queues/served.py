@@ -181,16 +181,12 @@ class ServedQueue:
                 is_plain=topic.format is Format.PLAIN,
                 attempts_max=queue.settings.attempts_max,
                 payloads=payloads,
-                is_suspect=is_alone and self._has_lost_worker(JobId(index, selection.found[0])),
+                is_suspect=is_alone and queue.has_lost_worker(JobId(index, selection.found[0])),
             )
         )
         queue.counters.taken += len(attempts)
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= handout.count_left if is_alone else len(attempts)
-
-    def _has_lost_worker(self, id: JobId) -> bool:
-        """Whether a job's last attempt ended with an expired lock. Only its stored reason tells."""
-        return self.queue.state.errors.get(id, "").startswith("the lock of worker ")
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""

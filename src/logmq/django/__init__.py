@@ -7,7 +7,8 @@ lookup.py        finds a task by its name
 messages.py      the JSON of a task and of its result
 store.py         the topics that hold them
 attempt.py       one attempt at a task, in the worker
-environment.py   database connections, the event loop and logging in the worker
+environment.py   database connections and logging in the worker
+event_loop.py    the event loop of its async tasks
 reloading.py     restarts the worker when code changes
 management/      the command `logmq_worker`
 """

@@ -12,11 +12,13 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import dropwhile
 from math import inf
-from typing import Any, TypeVar, cast
+from types import FrameType
+from typing import Any, NamedTuple, TypeVar, cast
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.conf import settings
@@ -30,10 +32,13 @@ from msgspec.structs import replace
 
 import logmq
 from logmq.api.jobs import sentry
-from logmq.api.jobs.reasons import TRACEBACK_TITLE, awaited_frames, reason_text, with_traceback
+from logmq.api.jobs.reasons import reason_text
+from logmq.api.work import lifeline
+from logmq.api.work.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.api.work.threads import ThreadExecutor
 from logmq.django.backend import TaskBackend
 from logmq.django.environment import as_in_a_request, close_before_fork
+from logmq.django.event_loop import SharedLoop
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.log_relay import logger
@@ -73,13 +78,19 @@ class TaskRunner:
             _log.error("rejected job %s of topic %s, which is not a Django task: %s", job.id, job.topic, error)
             job.reject(f"not a Django task: {error}")
             return
-        earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
+        with self.untimed(job):
+            earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
         if earlier.status == "SUCCESSFUL":
             return
         with as_in_a_request():
             if not _leave_to_other_workers(backend, job, call):
-                attempt = _Attempt(backend, self.threads, job, replace(earlier, call=call))
-                attempt.run(self.worker_id, self.time_limit_s)
+                _Attempt(backend, self, job, replace(earlier, call=call)).run()
+
+    def untimed(self, job: logmq.Job[bytes]) -> AbstractContextManager[None]:
+        """A block that waits for the broker, so that an outage does not make a task exceed its time limit."""
+        if self.time_limit_s == inf:
+            return nullcontext()
+        return (self.threads or job._handle).untimed(job._hold)
 
     def on_killed(self, job: logmq.Job[bytes], error: BaseException) -> None:
         """In the parent, store that a task's process has crashed or was killed at the time limit."""
@@ -89,7 +100,7 @@ class TaskRunner:
             result = backend._store.load(call.id)
             # Unless it has started, the import of its module may be what crashed, and would crash the parent too.
             if result is not None and result.status == "RUNNING":
-                _Attempt(backend, None, job, result).fail_in_parent(error)
+                _Attempt(backend, self, job, result).fail_in_parent(error)
         finally:
             close_before_fork()
 
@@ -121,6 +132,14 @@ def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
     return call
 
 
+def _failure_of(error: BaseException) -> Failure:
+    module = type(error).__module__
+    name = type(error).__qualname__
+    if isinstance(error, logmq.LogMQError) and name in logmq.__all__:  # its class may be made at run time
+        module = "logmq"
+    return Failure(f"{module}.{name}", "".join(traceback.format_exception(error))[-_TRACEBACK_SIZE_MAX:])
+
+
 def _despite_outages(call: Callable[[], T]) -> T:
     """Repeat a call until the broker answers. Giving up would lose the result, and run the task again."""
     while True:
@@ -128,63 +147,82 @@ def _despite_outages(call: Callable[[], T]) -> T:
             return call()
 
 
+class _AsyncCall(NamedTuple):
+    """An async task that has started."""
+
+    task: asyncio.Task[Any]
+    thread_id: int
+    frame: FrameType
+
+    def blocking_stack(self) -> Stack:
+        """Where it is if it occupies the event loop; empty otherwise."""
+        return thread_stack(self.thread_id, self.frame)
+
+
 class _Attempt:
     """Ends either on the task's thread, or on another one when the worker's time limit is reached."""
 
-    def __init__(
-        self, backend: TaskBackend, executor: ThreadExecutor | None, job: logmq.Job[bytes], result: Result
-    ) -> None:
+    def __init__(self, backend: TaskBackend, runner: TaskRunner, job: logmq.Job[bytes], result: Result) -> None:
         self._backend = backend
-        self._executor = executor
+        self._runner = runner
+        self._executor = runner.threads
         self._job = job
         self._result = result
         self._task = backend._task_of(result.call)
         self._attempts_max = min(backend._options.attempts_of(result.call.task), job.max_attempts)
-        self._waits_out_outages = True
-        self._async_call: asyncio.Task[Any] | None = None
+        self._is_in_parent = False
+        self._thread_id = threading.get_ident()
+        self._loop: SharedLoop | None = None
+        self._async_call: _AsyncCall | None = None
         self._is_over = False
         self._ending = threading.Lock()
         """Guards `_is_over`. A timeout holds it until the job has its outcome, or the job could count as done."""
 
-    def run(self, worker_id: str, time_limit_s: float) -> None:
+    def run(self) -> None:
+        self._loop = SharedLoop.use()
         try:
-            self._start(worker_id)
-            if self._executor is not None and time_limit_s != inf:
-                self._executor.on_timeout(self._job, partial(self._time_out, time_limit_s))
+            self._start()
+            if self._executor is not None:
+                self._executor.on_timeout(self._job, self._time_out)
             value = self._call()
         except KeyboardInterrupt:
             raise
         except BaseException as error:  # as in Django's own backend, SystemExit only fails the task
-            if self._may_end():
+            if self._may_end(was_cancelled=isinstance(error, asyncio.CancelledError)):
                 self._fail_with(error)
         else:
             if self._may_end():
                 self._succeed(value)
 
     def fail_in_parent(self, error: BaseException) -> None:
-        self._waits_out_outages = False  # the other children need their parent
+        self._is_in_parent = True
         if not isinstance(error, TimeoutError):  # a crash need not be the task's fault
             self._attempts_max = self._job.max_attempts
+        self._fail_from_outside(error)
+
+    def _fail_from_outside(self, error: BaseException) -> None:
+        """Fail with an error that the task has not raised, but whose traceback shows where it was."""
+        stack = error.__traceback__
         try:
             raise error
         except BaseException:
-            self._fail_with(error)
+            self._fail_with(error.with_traceback(stack))
 
     def _is_given_up(self) -> bool:
         return self._executor is not None and self._executor.has_given_up(self._job)
 
-    def _start(self, worker_id: str) -> None:
+    def _start(self) -> None:
         now = timezone.now()
         result = self._result
         result.status = "RUNNING"
         result.started_at = result.started_at or now
         result.last_attempted_at = now
         result.finished_at = None
-        result.worker_ids.append(worker_id)
+        result.worker_ids.append(self._runner.worker_id)
         result.job_id = self._job.id
         self._save(result)
         if result.call.run_after is not None:
-            _despite_outages(partial(self._backend._store.forget_deferred, result.call.id))
+            self._ask_broker(partial(self._backend._store.forget_deferred, result.call.id))
 
     def _call(self) -> Any:
         task_result = self._backend._task_result(self._result, self._task)
@@ -193,6 +231,9 @@ class _Attempt:
         args = [*context, *task_result.args]
         kwargs = task_result.kwargs
         if iscoroutinefunction(self._task.func):
+            if self._executor is None:
+                caller = sys._getframe()
+                lifeline.async_stack = lambda: self._stack(thread_stack(self._thread_id, caller))
             return normalize_json(async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs)))
         return normalize_json(self._task.call(*args, **kwargs))
 
@@ -207,15 +248,16 @@ class _Attempt:
 
         if self._is_over:  # another task has blocked the event loop for all of this one's time
             raise asyncio.CancelledError
-        task = self._async_call = cast("asyncio.Task[Any]", asyncio.current_task())
+        task = cast("asyncio.Task[Any]", asyncio.current_task())
+        self._async_call = _AsyncCall(task, threading.get_ident(), sys._getframe())
         task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
         return await call()
 
-    def _may_end(self) -> bool:
+    def _may_end(self, *, was_cancelled: bool = False) -> bool:
         with self._ending:
             has_timed_out = self._is_over
             self._is_over = True
-        if has_timed_out:
+        if has_timed_out and not was_cancelled:
             _log.warning("task %s ended after its time limit, so its outcome is ignored", self._result.call.id)
         return not has_timed_out
 
@@ -229,19 +271,13 @@ class _Attempt:
             self._announce(result)
 
     def _fail_with(self, error: BaseException) -> None:
-        module, name = type(error).__module__, type(error).__qualname__
-        is_ours = isinstance(error, logmq.LogMQError) and name in logmq.__all__  # its class may be made at run time
-        path = f"{'logmq' if is_ours else module}.{name}"
-        self._fail(Failure(path, "".join(traceback.format_exception(error))[-_TRACEBACK_SIZE_MAX:]), reason_text(error))
-
-    def _fail(self, failure: Failure, reason: str) -> None:
         """Call this while the exception is being handled: Django logs it from its signal."""
         if self._is_given_up():
             return
         job = self._job
         result = self._result
         is_last = job.attempt >= self._attempts_max
-        result.errors = [*result.errors, failure][-_ERRORS_MAX:]
+        result.errors = [*result.errors, _failure_of(error)][-_ERRORS_MAX:]
         if is_last:
             result.status = "FAILED"
             result.finished_at = timezone.now()
@@ -251,39 +287,57 @@ class _Attempt:
             self._save(result)
         except logmq.MessageTooLarge:
             self._save(replace(result, call=replace(result.call, args=[], kwargs={})))
+
+        call = result.call
+        if is_last or self._is_in_parent:  # a killed process is always worth an event
+            sentry.capture(error, task=call.task, task_id=call.id)
         if is_last:
-            job.reject(reason, wait=False)
-            sentry.capture(cast("BaseException", sys.exception()))
+            job.reject(reason_text(error), wait=False)
             self._announce(result)
         else:
-            job.retry(reason=reason, wait=False)
-            _log.warning("task %s failed in attempt %d and is retried", result.call.id, job.attempt, exc_info=True)
+            job.retry(reason=reason_text(error), wait=False)
+            message = "task %s (%s) failed in attempt %d and is retried"
+            _log.warning(message, call.id, call.task, job.attempt, exc_info=error)
 
-    def _time_out(self, limit_s: float, frames: list[str]) -> None:
-        if self._async_call is not None:  # the task's thread only waits for it
-            frames = awaited_frames(self._async_call)
-        with self._ending:
-            if not self._is_over:
-                self._is_over = True
-                self._fail_with_timeout(limit_s, frames)
+    def _stack(self, own_stack: Stack) -> Stack:
+        """Where the task is, given the stack of its thread. For an async task, that only runs `sync_to_async`."""
+        if (call := self._async_call) is None:
+            return own_stack
+        sync_part = dropwhile(lambda place: place.function != "thread_handler", own_stack)
+        return call.blocking_stack() or [*task_stack(call.task), *sync_part]
 
-    def _fail_with_timeout(self, limit_s: float, frames: list[str]) -> None:
-        message = f"the task exceeded the time limit of {limit_s:g} s"
-        entries = [TRACEBACK_TITLE, *frames, f"TimeoutError: {message}\n"]
-        try:
-            raise TimeoutError(message)
-        except TimeoutError:
-            failure = Failure("builtins.TimeoutError", "".join(entries)[-_TRACEBACK_SIZE_MAX:])
-            with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
-                self._fail(failure, with_traceback(f"TimeoutError: {message}", entries))
-        finally:
-            connections.close_all()  # those that receivers have opened on this thread
+    def _time_out(self, own_stack: Stack) -> None:
+        stack = self._stack(own_stack)
+        with self._ending, sentry.job_scope(self._job._hold):
+            if self._is_over:
+                return
+            self._is_over = True
+            message = f"the task exceeded the time limit of {self._runner.time_limit_s:g} s"
+            if self._loop is not None and self._loop.replace_if_blocked() and self._waits_for_loop():
+                message += " while another one blocked the event loop"
+                self._attempts_max = self._job.max_attempts
+            try:
+                with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
+                    self._fail_from_outside(with_stack(TimeoutError(message), stack))
+            finally:
+                connections.close_all()  # those that receivers have opened on this thread
+
+    def _waits_for_loop(self) -> bool:
+        if self._async_call is None:
+            return bool(iscoroutinefunction(self._task.func))
+        return not self._async_call.blocking_stack()
 
     def _save(self, result: Result) -> None:
-        if self._waits_out_outages:
-            _despite_outages(partial(self._backend._store.save, result))
+        self._ask_broker(partial(self._backend._store.save, result))
+
+    def _ask_broker(self, request: Callable[[], None]) -> None:
+        if self._is_in_parent:  # which must not wait out an outage, since the other children need it
+            request()
+        elif threading.get_ident() != self._thread_id:  # the time limit has been reached
+            _despite_outages(request)
         else:
-            self._backend._store.save(result)
+            with self._runner.untimed(self._job):
+                _despite_outages(request)
 
     def _announce(self, result: Result) -> None:
         """An error in a receiver is only logged, since the task has its outcome."""

@@ -1,27 +1,19 @@
-"""What surrounds the tasks in a worker's process: database connections, the event loop, and logging."""
+"""What surrounds the tasks in a worker's process: database connections and logging."""
 
 from __future__ import annotations
 
-import _thread
-import asyncio
 import logging
-import os
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
 import django
-from asgiref.sync import SyncToAsync
 from django.apps import apps
 from django.db import close_old_connections, connections, reset_queries
 from django.utils import timezone, translation
 from django.utils.log import AdminEmailHandler
 
-from logmq.threads import unpatched
-
-_loops: dict[int, asyncio.AbstractEventLoop] = {}
-"""By process id, since a forked child does not have its parent's threads."""
 _idle_connections: dict[threading.Thread, list[Any]] = {}
 """The database connections of the threads that are between two tasks."""
 
@@ -58,7 +50,6 @@ def as_in_a_request() -> Iterator[None]:
     """Reset what an earlier task has left on this thread, and close broken or expired database connections."""
     thread = threading.current_thread()
     _idle_connections.pop(thread, None)
-    _share_event_loop()
     translation.deactivate()
     timezone.deactivate()
     reset_queries()
@@ -87,27 +78,3 @@ def close_before_fork() -> None:
         connection.close()
         if hasattr(connection, "close_pool"):
             connection.close_pool()
-
-
-def _share_event_loop() -> None:
-    """Make `async_to_sync` on this thread use the process's event loop, as it does under an ASGI server.
-
-    Otherwise each call gets a new loop, which breaks clients that keep their connections between tasks.
-    """
-    if unpatched("start_new_thread") is not _thread.start_new_thread:
-        return  # under gevent, all greenlets would see a running loop, and Django would refuse their queries
-    pid = os.getpid()
-    if pid not in _loops:
-        loop = asyncio.new_event_loop()
-        if _loops.setdefault(pid, loop) is loop:
-            threading.Thread(target=_run_forever, args=[loop], name="async-tasks", daemon=True).start()
-        else:  # another thread was faster
-            loop.close()
-    SyncToAsync.threadlocal.main_event_loop = _loops[pid]
-    SyncToAsync.threadlocal.main_event_loop_pid = pid
-
-
-def _run_forever(loop: asyncio.AbstractEventLoop) -> None:
-    while True:
-        with suppress(SystemExit, KeyboardInterrupt):  # asyncio lets these escape from any of its tasks
-            loop.run_forever()

@@ -3,7 +3,7 @@
     django.queue.<queue>    the jobs of a queue, which the group `django` works on
     django.results          results by id
     django.deferred         the results of tasks that wait for their `run_after`
-    django.declared         which queues have limits from the settings
+    django.declared         whose settings are in force, and which queues have limits from them
 
 Retention applies to a whole topic, so one task for next year would otherwise keep all results for a year.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
+import traceback
 from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any
@@ -110,6 +111,18 @@ def test_sentry_gets_each_failure_once_with_only_its_own_user(broker: Broker, na
         ["KeyError", {"id": "ada"}, {"app": "shop", "plan": "free"}],
         ["KeyError", None, {"app": "shop"}],
         ["TimeoutError", None, {"app": "shop"}],
+    ]
+
+
+def test_a_timeout_has_a_real_traceback_for_error_trackers(broker: Broker, name: str, caplog: Any) -> None:
+    async def hang(_: object) -> None:
+        await asyncio.sleep(600)
+
+    filled(broker, name, b"a", max_attempts=1)
+    asyncio.run(broker.aio.topic(name).work(hang, name, time_limit=0.05, timeout=0))
+    (logged,) = [record.exc_info[2] for record in caplog.records if record.exc_info]
+    assert [(frame.name, frame.line) for frame in traceback.extract_tb(logged, 1)] == [
+        ("hang", "await asyncio.sleep(600)")
     ]
 
 

@@ -168,6 +168,15 @@ def test_the_time_limit_kills_a_job_that_holds_the_gil_and_its_subprocess(broker
     assert reason.splitlines()[2].endswith("in hang")
 
 
+async def test_the_time_limit_shows_what_an_async_job_awaits(broker: Broker, name: str) -> None:
+    async def hang(_: object) -> None:
+        await asyncio.sleep(600)
+
+    _, queue = filled(broker, name, b"a", max_attempts=1)
+    await broker.aio.topic(name).work(hang, name, processes=1, time_limit=0.5, timeout=0)
+    assert reasons(queue)[0].splitlines()[2].endswith("in hang")
+
+
 def test_the_time_limit_kills_a_frozen_child(broker: Broker, name: str) -> None:
     topic, queue = filled(broker, name, b"a", max_attempts=1)
     topic.work(lambda _: signal.raise_signal(signal.SIGSTOP), name, processes=1, time_limit=0.1, timeout=0)

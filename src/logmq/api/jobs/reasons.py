@@ -13,13 +13,11 @@ If that is too long, frames are replaced by `...`, beginning with those of libra
 
 from __future__ import annotations
 
-import asyncio
 import re
 import traceback
 from bisect import bisect_right
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
 
 from logmq.arguments import checked
 from logmq.limits import JOB_REASON_SIZE_MAX
@@ -62,14 +60,6 @@ def with_traceback(summary: str, entries: Iterable[str], size_max: int = JOB_REA
     return text_with(bisect_right(range(1, len(order) + 1), size_max, key=lambda count: _size(text_with(count))))
 
 
-def with_stack(error: Exception, frames: list[str]) -> Exception:
-    """An error that has ended a job from outside, with a note that shows where the job was."""
-    if frames:
-        size_left = JOB_REASON_SIZE_MAX - _size(reason_text(error)) - 1
-        error.add_note(with_traceback(TRACEBACK_TITLE.rstrip(), frames, size_left))
-    return error
-
-
 def _by_importance(parts: list[str]) -> list[int]:
     """The indexes of a summary and of the entries that follow it. Among equals, later entries come first."""
     backwards = range(len(parts) - 1, -1, -1)
@@ -93,16 +83,6 @@ def _library_of(path: str) -> str:
     if installed := _INSTALLED.match(path):
         return installed[0]
     return next(filter(path.startswith, _OTHER_LIBRARIES), "")
-
-
-def awaited_frames(task: asyncio.Task[Any]) -> list[str]:
-    """The formatted frames of the coroutines that a task's own coroutine awaits."""
-    frames = []
-    awaited = getattr(task.get_coro(), "cr_await", None)
-    while (frame := getattr(awaited, "cr_frame", None)) is not None:
-        frames.append((frame, frame.f_lineno))
-        awaited = getattr(awaited, "cr_await", None)
-    return traceback.StackSummary.extract(frames).format()
 
 
 def _encodable(text: str, size_max: int) -> str:

@@ -47,10 +47,10 @@ def _isolated(sdk: Any, hold: Hold) -> Iterator[None]:
         yield
 
 
-def capture(error: BaseException) -> None:
+def capture(error: BaseException, **tags: str) -> None:
     """Make an event of an exception. If it is logged afterwards, Sentry drops the duplicate."""
     if sdk := _sdk():
-        sdk.capture_exception(error)
+        sdk.capture_exception(error, tags=tags)
 
 
 def flush() -> None:

@@ -9,6 +9,7 @@ tasks.py         the executor that calls a coroutine function in tasks
 processes.py     the executor that calls a function in child processes
 child.py         such a process, and its messages
 lifeline.py      ends it with its parent, and gets its last stack
+stacks.py        where a job was at its time limit or its crash
 pools.py         keeps the thread pools of abandoned jobs from delaying the exit
 signals.py       SIGTERM and Ctrl-C
 

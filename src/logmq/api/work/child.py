@@ -7,6 +7,7 @@ Each message between them is a pickle, after its size in four bytes:
                   <--           a Hold, or None to make the child exit
     Acknowledge   -->           if the handler calls `job.done()` or the like
                   <--           the broker's refusal or None, if the handler waits for that
+    Timed         -->           if the handler suspends or restarts its time limit
     Ended         -->
     Ready         -->           or Retiring, if the child has reached one of its limits
 """
@@ -24,9 +25,10 @@ import struct
 import sys
 import threading
 import traceback
-from collections.abc import Callable
-from contextlib import AbstractContextManager, closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from contextvars import copy_context
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -43,6 +45,7 @@ from logmq.api.jobs.state import Hold
 from logmq.api.work import calls, lifeline
 from logmq.api.work.options import ProcessLimits, WrongHandler
 from logmq.api.work.signals import listening_for_signals
+from logmq.api.work.stacks import task_stack
 from logmq.wire.jobs import Ack, Outcome
 
 SIZE = struct.Struct("!I")
@@ -76,6 +79,12 @@ class Acknowledge(Struct):
 
     ack: Ack
     is_awaited: bool
+
+
+class Timed(Struct):
+    """The running job restarts its time limit, or suspends it."""
+
+    is_on: bool
 
 
 class Failure(Struct):
@@ -187,22 +196,31 @@ class _JobRunner(JobHandle):
         return None
 
     def _call(self, hold: Hold) -> Ended | None:
-        """Run a job. Returns None unless the handler has raised an exception."""
+        """Run a job. Returns None if it has succeeded."""
         self._current = hold
+        lifeline.async_stack = list
         kind: Any = AsyncProcessJob if self._plan.is_async else ProcessJob
         with sentry.job_scope(hold):
             try:
                 job = self.job(kind, hold, self._codecs[hold.topic])
                 if job is not None and self._plan.is_async:
-                    self._asyncio.run(calls.await_handler(self._plan.handler, job), context=copy_context())
+                    self._asyncio.run(self._await(job), context=copy_context())
                 elif job is not None:
                     calls.call_handler(self._plan.handler, job)
             except BaseException as error:
                 if os.getpid() != self._pid:  # the job has forked, and this is the exit of its own child
                     raise
                 return self._failed(hold, error)
+            if hold.ack is not None and hold.ack.outcome is not Outcome.DONE:
+                return Ended()  # the handler may have reported a failure to Sentry
             hold.decide(Outcome.DONE)
             return None
+
+    async def _await(self, job: AsyncProcessJob) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        lifeline.async_stack = partial(task_stack, task)
+        await calls.await_handler(self._plan.handler, job)
 
     def _failed(self, hold: Hold, error: BaseException) -> Ended:
         calls.drop_worker_frames(error)
@@ -234,6 +252,15 @@ class _JobRunner(JobHandle):
         if job_count == limits.job_count_max:
             return True
         return limits.memory_size_max is not None and _memory_size() > limits.memory_size_max
+
+    @contextmanager
+    def untimed(self, _: Hold) -> Iterator[None]:
+        """A block in which the running job has no time limit. The limit starts again at its end."""
+        self._channel.sendall(framed(Timed(is_on=False)))
+        try:
+            yield
+        finally:
+            self._channel.sendall(framed(Timed(is_on=True)))
 
     def submit(self, hold: Hold) -> None:
         """If the caller wants the broker's answer, this already waits for it."""

@@ -17,12 +17,13 @@ from contextvars import copy_context
 from math import inf
 
 from logmq.api.jobs.handles import WorkerHandle, log_failure
-from logmq.api.jobs.reasons import reason_text, with_stack
+from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
 from logmq.api.tasks import Changes
 from logmq.api.work.calls import drop_worker_frames
 from logmq.api.work.options import WorkOptions, WrongHandler
+from logmq.api.work.stacks import Stack, with_stack
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.clock import monotonic
 from logmq.limits import JOBS_TAKEN_MAX
@@ -61,8 +62,8 @@ class Executor(ABC):
         """A job has reached the time limit. Returns the seconds that it has left to finish before it is abandoned."""
         return 0
 
-    def stack(self, hold: Hold) -> list[str]:
-        """The formatted frames in which a job is now."""
+    def stack(self, hold: Hold) -> Stack:
+        """Where a job is now."""
         return []
 
     def cancel(self, hold: Hold) -> None:  # noqa: B027
@@ -274,6 +275,12 @@ class Dispatcher:
         """Count a job's time from now. The executor chooses the moment, so that its preparations need not count."""
         if self._options.time_limit_s != inf:
             self._set_timer(hold, self._options.time_limit_s, self._time_out)
+
+    def suspend_time_limit(self, hold: Hold) -> None:
+        """Let a job run without a limit, until `start_time_limit` is called again."""
+        hold.deadline_s = inf
+        if (timer := self._running.get(hold)) is not None:
+            timer.cancel()
 
     def _set_timer(self, hold: Hold, delay_s: float, on_expiry: Callable[[Hold], None]) -> None:
         hold.deadline_s = monotonic() + delay_s

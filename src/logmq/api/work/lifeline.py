@@ -2,6 +2,7 @@
 
 The parent never writes to the first, which so becomes readable only when the parent is gone. Linux then kills the
 child's process group; on other systems a thread does. To the second, `faulthandler` writes the stack of a dying child.
+That says little about an async job, so at the time limit a signal handler adds a better one, if Python can still run.
 """
 
 from __future__ import annotations
@@ -11,17 +12,23 @@ import os
 import re
 import signal
 import sys
-import traceback
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from multiprocessing import Pipe
 from typing import Any, NamedTuple
 from weakref import WeakSet
 
 from logmq.api.work import calls
+from logmq.api.work.stacks import Place, Stack
 from logmq.threads import unpatched
 
 _FRAME = re.compile(r'  File "(.*)", line (\d+) in (.*)')
 _DUMP_SIZE_MAX = 65536
+_ASYNC_TITLE = "Async stack:\n"
+
+async_stack: Callable[[], Stack] = list
+"""In a child, the running job replaces this if its main thread only waits for a coroutine."""
 
 _parent_ends: WeakSet[Any] = WeakSet()
 
@@ -54,11 +61,20 @@ def attach(ends: Ends) -> None:
         stack = ends.stack.fileno()
         os.set_blocking(stack, False)  # the parent reads it only after the child's death
         faulthandler.enable(stack, all_threads=False)
-        signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
+        signal.signal(signal.SIGVTALRM, partial(_add_stack_and_die, stack))
         faulthandler.register(signal.SIGVTALRM, stack, all_threads=False, chain=True)
 
     if not _ask_for_sigkill(ends.life.fileno()) or ends.life.poll():  # the parent may have died already
         unpatched("start_new_thread")(_die_with_parent, (ends,))
+
+
+def _add_stack_and_die(descriptor: int, *_: object) -> None:
+    try:
+        lines = [f'  File "{path}", line {line} in {function}\n' for path, line, function in reversed(async_stack())]
+        if lines:
+            os.write(descriptor, "".join([_ASYNC_TITLE, *lines]).encode())
+    finally:
+        os._exit(1)
 
 
 def _ask_for_sigkill(descriptor: int) -> bool:
@@ -81,7 +97,7 @@ def _die_with_parent(ends: Ends) -> None:
 
 
 def dump_and_end(pid: int) -> None:
-    """Have a child write its stack and die. The signal is one that programs hardly use, and leaves no core file."""
+    """Have a child write its stack and die. The signal is one that programs hardly use."""
     if sys.platform != "win32":
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGVTALRM)
@@ -94,17 +110,17 @@ def kill_group(pid: int) -> None:
             os.killpg(pid, signal.SIGKILL)
 
 
-def last_stack(ends: Ends) -> list[str]:
-    """The formatted frames of the handler in a child that has died. There are none after SIGKILL or an exit."""
+def last_stack(ends: Ends) -> Stack:
+    """The frames of the handler in a child that has died. There are none after SIGKILL or an exit."""
     if sys.platform == "win32" or not ends.stack.poll():
         return []
     dump = os.read(ends.stack.fileno(), _DUMP_SIZE_MAX).decode(errors="replace")
     frames = []
-    for path, line, function in _FRAME.findall(dump):
+    for path, line, function in _FRAME.findall(dump.split(_ASYNC_TITLE)[-1]):
         if path == calls.__file__:
             break
-        frames.append(traceback.FrameSummary(path, int(line), function))
-    return traceback.format_list(frames[::-1])
+        frames.append(Place(path, int(line), function))
+    return frames[::-1]
 
 
 def _close_parent_ends() -> None:

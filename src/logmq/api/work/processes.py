@@ -25,15 +25,15 @@ from logmq.api.client import Topic
 from logmq.api.jobs import sentry
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
-from logmq.api.jobs.reasons import with_stack
 from logmq.api.jobs.state import Hold
 from logmq.api.session.runner import SessionThread
 from logmq.api.tasks import Changes
 from logmq.api.work import lifeline
 from logmq.api.work.blocking import BlockingExecutor
-from logmq.api.work.child import SIZE, Acknowledge, ChildPlan, Ended, Ready, Retiring, framed, main
+from logmq.api.work.child import SIZE, Acknowledge, ChildPlan, Ended, Ready, Retiring, Timed, framed, main
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import listening_for_signals
+from logmq.api.work.stacks import with_stack
 from logmq.api.work.tasks import raise_logged
 from logmq.background import Tasks
 from logmq.client.errors import ClientClosed
@@ -148,7 +148,7 @@ class ProcessExecutor(BlockingExecutor):
         """Each child runs all its jobs within one `around()`.
 
         `on_killed` is called on the caller's thread for a job whose process has crashed or was stopped at the time
-        limit. It may acknowledge the job, which is otherwise retried.
+        limit. If it acknowledges the job, it also has to report the failure. Otherwise the job is retried.
         """
         check_handler(handler, is_async_wanted=is_async)
         assert options.processes is not None
@@ -264,6 +264,8 @@ class ProcessExecutor(BlockingExecutor):
                     job = self._handle.job(Job, hold, self._options.codecs[hold.topic])
                     if job is not None:
                         self._on_killed(job, error)
+                    if hold.ack is not None:
+                        return
             except Exception:
                 _log.exception("cannot record the failure of %s", hold)
             self._dispatcher.decide(hold, error)
@@ -346,10 +348,19 @@ class ProcessExecutor(BlockingExecutor):
             self._on_ended(child, message)
         elif isinstance(message, Acknowledge):
             self._on_acknowledge(child, message)
+        elif isinstance(message, Timed) and not child.is_overdue:
+            self._on_timed(child, message)
         elif isinstance(message, Retiring):
             self._expect_end(child, _EXIT_S)
         elif isinstance(message, Ready) and child.kill_at_s == inf:
             self._on_ready(child)
+
+    def _on_timed(self, child: _Child, message: Timed) -> None:
+        assert child.hold is not None
+        if message.is_on:
+            self._dispatcher.start_time_limit(child.hold)
+        else:
+            self._dispatcher.suspend_time_limit(child.hold)
 
     def _on_ready(self, child: _Child) -> None:
         child.has_started = True

@@ -9,13 +9,13 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
-from logmq.api.jobs.reasons import awaited_frames
 from logmq.api.jobs.sentry import job_scope
 from logmq.api.jobs.state import Hold
 from logmq.api.work import calls, pools
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import listening_for_signals
+from logmq.api.work.stacks import Stack, task_stack
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
@@ -75,9 +75,9 @@ class TaskExecutor(Executor):
         task = self._tasks[hold] = asyncio.create_task(self._call(hold), context=self._dispatcher.context.copy())
         task.add_done_callback(partial(self._on_done, hold))
 
-    def stack(self, hold: Hold) -> list[str]:
+    def stack(self, hold: Hold) -> Stack:
         """The frames of the coroutines that the job's task awaits."""
-        return awaited_frames(self._tasks[hold])[1:]  # without `await_handler`
+        return task_stack(self._tasks[hold])
 
     def cancel(self, hold: Hold) -> None:
         """Cancel the job's task. If it may be waiting for a thread, nothing else has to wait for that."""

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import sys
 import threading
-import traceback
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
 from types import FrameType
@@ -23,6 +22,7 @@ from logmq.api.jobs.state import Hold
 from logmq.api.work import calls, pools
 from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.options import WorkOptions, check_handler
+from logmq.api.work.stacks import Stack, thread_stack
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class ThreadExecutor(BlockingExecutor):
         """For each idle thread, the function that gives it a job, or None to end it."""
         self._callers: dict[Hold, tuple[int, FrameType]] = {}
         """For each running job, its thread and the frame that has called the handler."""
-        self._timeout_handlers: dict[Hold, Callable[[list[str]], None]] = {}
+        self._timeout_handlers: dict[Hold, Callable[[Stack], None]] = {}
         self._timeout_calls: deque[Callable[[], None]] = deque()
         """The calls of those handlers that wait for a thread."""
 
@@ -97,16 +97,10 @@ class ThreadExecutor(BlockingExecutor):
             self._unassigned.append(hold)
             self._changes.notify()
 
-    def stack(self, hold: Hold) -> list[str]:
+    def stack(self, hold: Hold) -> Stack:
         """The frames of the job's thread. There are none for a greenlet."""
         thread, caller = self._callers.get(hold, (0, None))
-        top = sys._current_frames().get(thread)
-        if top is None:
-            return []
-        frames = list(traceback.walk_stack(top))
-        depth = next((depth for depth, (frame, _) in enumerate(frames) if frame is caller), 0)
-        shown = [(frame, line) for frame, line in reversed(frames[:depth]) if not calls.is_worker_frame(frame)]
-        return traceback.StackSummary.extract(shown).format()
+        return thread_stack(thread, caller)
 
     def time_out(self, hold: Hold) -> float:
         """Call the job's timeout handler, if it has one. Python has no safe way to stop a thread."""
@@ -128,14 +122,19 @@ class ThreadExecutor(BlockingExecutor):
 
     # -- the threads of the jobs -------------------------------------------------------------------------------------
 
-    def on_timeout(self, job: Job[Any], handler: Callable[[list[str]], None]) -> None:
+    def on_timeout(self, job: Job[Any], handler: Callable[[Stack], None]) -> None:
         """Restart a job's time limit. If it is reached, call `handler` with the job's stack on another thread."""
-
-        def register() -> None:
+        with self.untimed(job._hold):
             self._timeout_handlers[job._hold] = handler
-            self._dispatcher.start_time_limit(job._hold)
 
-        self._runner.call_soon(register)
+    @contextmanager
+    def untimed(self, hold: Hold) -> Iterator[None]:
+        """A block in which a job has no time limit. The limit starts again at its end."""
+        self._runner.call_soon(partial(self._dispatcher.suspend_time_limit, hold))
+        try:
+            yield
+        finally:
+            self._runner.call_soon(partial(self._dispatcher.start_time_limit, hold))
 
     def has_given_up(self, job: Job[Any]) -> bool:
         """Whether the worker has released or retried a running job, so that another attempt may have started."""

@@ -26,9 +26,11 @@ from django.utils import timezone
 
 import logmq.testing
 from logmq.django.attempt import _Attempt
+from logmq.django.declared import Declarations
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
+FORK = "import multiprocessing; multiprocessing.set_start_method('fork')"
 MANAGE = """
 from django.core.management import execute_from_command_line
 
@@ -46,6 +48,11 @@ def finished(result, *flags):
     work(*flags)
     result.refresh()
     return result
+
+
+def events(output):
+    """What `local_sentry` has printed."""
+    return {line.removeprefix("event: ") for line in output.splitlines() if line.startswith("event: ")}
 
 
 def until(is_so):
@@ -396,6 +403,32 @@ class Deployments(WithBroker, SimpleTestCase):
         zones = {one.name: one.timezone for one in topic.schedules()}
         self.assertEqual(zones, {"PERIODIC:daily": "America/Chicago", "manual": None})
 
+    def declarations(self, rate_limit):
+        self.configure(LIMITS={"default": {"rate_limit": rate_limit}})
+        return Declarations(task_backends["default"])
+
+    def rate_limits_while_running(self, *workers):
+        seen = []
+        for worker in workers * 8:
+            worker.check()
+            seen.append(self.queue.settings().rate_limit)
+        return [limit for limit, _ in itertools.groupby(seen)]
+
+    def test_the_settings_of_the_last_start_hold_while_a_worker_has_them(self):
+        first, second, twin = map(self.declarations, (1, 2, 2))
+        for worker in (twin, first, second):
+            worker.apply()
+        self.assertEqual(self.rate_limits_while_running(first, twin), [2])
+        self.assertEqual(self.rate_limits_while_running(first), [2, 1])
+        self.queue.set_limits(rate_limit=9)  # an operator
+        self.assertEqual(self.rate_limits_while_running(first), [9])
+
+    def test_settings_that_were_applied_at_the_same_time_are_applied_again(self):
+        first, second = map(self.declarations, (1, 2))
+        with mock.patch.object(first, "_apply_schedules", second.apply):
+            first.apply()
+        self.assertEqual(self.rate_limits_while_running(first), [2, 1])
+
     def test_limits_follow_the_settings_and_those_of_an_operator_stay(self):
         self.configure(LIMITS={"e-mails €": {"rate_limit": 0.01}})
         self.queue.set_limits(max_in_progress=5)
@@ -439,7 +472,65 @@ class Processes(WithBroker, SimpleTestCase):
         jobs.set_sentry_user.enqueue()
         jobs.succeed_in.enqueue(2)
         output = self.output_of(set_up="import local_sentry")
-        self.assertEqual([line for line in output.splitlines() if line.startswith("event")], ["event: ValueError None"])
+        self.assertEqual(events(output), {"jobs.succeed_in ValueError ['succeed_in'] None"})
+        self.assertEqual(output.count("event:"), 1)
+
+    def test_a_timeout_is_reported_once_with_the_frames_of_its_task(self):
+        for flag in ("--concurrency=3", "--processes=3"):
+            with self.subTest(flag):
+                for task in (jobs.wait_for_gate, jobs.hang, jobs.wait_on_thread):
+                    task.enqueue()
+                output = self.output_of(flag, "--time-limit=2", set_up=f"{FORK}; import local_sentry")
+                expected = {
+                    "jobs.wait_for_gate TimeoutError ['wait_for_gate'] None",
+                    "jobs.hang TimeoutError ['hang'] None",
+                    "jobs.wait_on_thread TimeoutError ['wait_on_thread', 'wait_for_gate'] None",
+                }
+                counts = [output.count(part) for part in ("Traceback", "in hang", "of 10", "ignored")]
+                self.assertEqual((events(output), counts), (expected, [3, 1, 0, 0]), output)
+
+    def test_a_crash_does_not_lose_the_sentry_event_of_the_task_before(self):
+        jobs.succeed_in.enqueue(2)
+        jobs.crash_once.enqueue()
+        output = self.output_of("--processes=1", set_up=f"{FORK}; import local_sentry")
+        self.assertEqual({event.split()[1] for event in events(output)}, {"ValueError", "ChildProcessError"})
+
+    def test_waiting_for_the_broker_does_not_count_against_the_time_limit(self):
+        slow_broker = (
+            "import time; from logmq.django.store import TaskStore; save = TaskStore.save;"
+            "TaskStore.save = lambda self, result: (save(self, result), time.sleep(2.5 * (result.status == 'RUNNING')))"
+        )
+        result = jobs.echo.enqueue()
+        self.output_of("--processes=1", "--time-limit=2", set_up=f"{FORK}; {slow_broker}")
+        result.refresh()
+        self.assertEqual((result.status, result.attempts), ("SUCCESSFUL", 1))
+
+    def test_an_async_task_that_blocks_the_event_loop_fails_alone(self):
+        def wait_for_blocker(task_result, **_):
+            if task_result.id != blocker.id:
+                until(lambda: jobs.seen)
+
+        self.queue.configure(backoff=0)
+        self.listen(task_started, wait_for_blocker)
+        blocker = jobs.block_loop.enqueue()
+        beside = jobs.double.enqueue(1)
+        later = jobs.double.enqueue(2)
+        work("--concurrency=2", "--time-limit=1")
+        self.assertEqual([finished(one).status for one in (blocker, beside, later)], ["FAILED", *["SUCCESSFUL"] * 2])
+        self.assertIn("in wait_for_gate", blocker.errors[0].traceback)
+        jobs.gate.set()
+        until(lambda: [thread.name for thread in threading.enumerate()].count("async-tasks") == 1)
+
+    def test_a_new_worker_restores_what_a_restarted_old_one_has_removed(self):
+        topic = self.broker.topic(self.queue.topic)
+        new_code = (
+            "import settings, logmq.django.declared as declared; declared._CHECK_S = 0.05;"
+            "settings.TASKS['default']['OPTIONS'].update(PERIODIC={'jobs.echo': {'every': 600}})"
+        )
+        with self.worker(set_up=new_code) as worker:
+            self.assertIn("Working on", worker.stdout.readline())
+            work()
+            until(topic.schedules)
 
     def test_children_are_recycled_replaced_and_killed(self):
         self.queue.configure(backoff=0)

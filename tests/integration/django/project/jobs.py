@@ -75,6 +75,16 @@ async def hang():
 
 
 @task
+async def block_loop():
+    wait_for_gate.func()
+
+
+@task
+async def wait_on_thread():
+    await sync_to_async(wait_for_gate.func)()
+
+
+@task
 def localize():
     seen.append((translation.get_language(), timezone.get_current_timezone_name()))
     translation.activate("de")

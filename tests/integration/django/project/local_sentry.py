@@ -4,9 +4,21 @@ import sentry_sdk
 
 
 class Printing(sentry_sdk.Transport):
+    """Like the real transport, it loses the events that it has not sent when its process is killed."""
+
+    unsent = ()
+
     def capture_envelope(self, envelope):
         if event := envelope.get_event():
-            print("event:", event["exception"]["values"][-1]["type"], event.get("user"), flush=True)
+            error = event["exception"]["values"][-1]
+            frames = error.get("stacktrace", {}).get("frames", [])
+            functions = [frame["function"] for frame in frames if frame["abs_path"].endswith("jobs.py")]
+            task = event.get("tags", {}).get("task")
+            self.unsent += (f"event: {task} {error['type']} {functions} {event.get('user')}\n",)
+
+    def flush(self, *_, **__):
+        print("".join(self.unsent), end="", flush=True)
+        self.unsent = ()
 
 
 sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing)

@@ -84,11 +84,12 @@ class Command(BaseCommand):
         try:
             for queue in queues:
                 backend._store.queue_topic(queue)
-            Declarations(backend).apply()
+            declarations = Declarations(backend)
+            declarations.apply()
             if flags["verbosity"]:
                 self.stdout.write(f"Working on {', '.join(queues)} at {backend._options.url.masked()}")
                 self.stdout.flush()
-            with worker_process():
+            with worker_process(), declarations.watching():
                 was_signalled = _work(runner, options, topics[0], in_processes=flags["processes"] is not None)
         except (logmq.LogMQError, RuntimeError) as error:
             raise CommandError(str(error)) from error

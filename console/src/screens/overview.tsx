@@ -136,6 +136,14 @@ function Reads({ looks }: LooksProps) {
   );
 }
 
+/** The page knows only what has happened since it was opened, which may be less than a minute ago. */
+function watchedPeriod(looks: readonly Statistics[]): string | null {
+  const pair = ends(looks, LATENCY_SPAN_MS);
+  if (!pair) return null;
+  const watched_ms = pair[0].time_ms - pair[1].time_ms;
+  return watched_ms > LATENCY_SPAN_MS * 0.95 ? "the last minute" : `the last ${duration(watched_ms)}`;
+}
+
 /** What an acknowledgement waits for: a sync of the disk, or in a cluster an object and a transaction. */
 function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker }) {
   const histogram = (look: Statistics) => (cluster ? look.commit_seconds : look.sync_seconds);
@@ -145,9 +153,7 @@ function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker
   const p50 = recent && quantile(recent, 0.5);
   const syncs = recentRate(looks, (look) => histogram(look).count, RATE_SPAN_MS) ?? 0;
   const [value, unit] = p99 === null ? ["–", ""] : latency(p99).split(" ");
-  // The page knows only what has happened since it was opened, which may be less than a minute ago.
-  const watched_ms = pair ? pair[0].time_ms - pair[1].time_ms : 0;
-  const period = watched_ms > LATENCY_SPAN_MS * 0.95 ? "the last minute" : `the last ${duration(watched_ms)}`;
+  const period = watchedPeriod(looks);
   const caption = p99 === null ? `nothing ${cluster ? "committed" : "synced"} in ${period}` : `${unit} p99 of ${period}`;
   const lines: Line[] = [
     { name: "p50", tone: "one", points: quantiles(looks, histogram, 0.5) },
@@ -181,6 +187,7 @@ function quantiles(
 
 function Requests({ looks }: LooksProps) {
   const errors = recentRate(looks, (look) => look.errors, LATENCY_SPAN_MS) ?? 0;
+  const period = watchedPeriod(looks);
   const all = (look: Statistics) => look.requests.text + look.requests.kafka + look.requests.http;
   const lines: Line[] = [
     { name: "text", tone: "one", points: rates(looks, (look) => look.requests.text) },
@@ -192,7 +199,7 @@ function Requests({ looks }: LooksProps) {
       title="Requests"
       value={compact(recentRate(looks, all, RATE_SPAN_MS) ?? 0)}
       unit="requests/s"
-      aside={errors > 0 ? <Badge tone="warn">{compact(errors)} errors/s</Badge> : "no errors in the last minute"}
+      aside={errors > 0 ? <Badge tone="warn">{compact(errors)} errors/s</Badge> : period && `no errors in ${period}`}
     >
       <LinesChart looks={looks} title="Requests per second" lines={lines} format={compact} least={10} />
     </Panel>

@@ -241,4 +241,5 @@ test("a freshly opened overview speaks only of the time that it has watched", as
   const view = await openConsole({ url: broker.url, anew: true });
   await view.goto("#/");
   await view.page.getByText(/(nothing synced in|p99 of) the last \d+ s/).waitFor();
+  expect(await view.page.getByText("the last minute").count()).toBe(0);
 });

@@ -35,6 +35,8 @@ class Processing:
 
         self._hold: Hold | None = item._hold if isinstance(item, HeldJob) else None
         self._has_failed = False
+        self._is_abandoned = False
+        """Whether it has ended while it was not current, so that its context may still be in use."""
         self._previous = context.get_current()
         parent = self._previous if isinstance(item, list) else senders[0]  # a batch has many senders
         self._span = tracer.start_span(
@@ -49,7 +51,7 @@ class Processing:
     @staticmethod
     def current(job: HeldJob[Any]) -> Processing | None:
         """The job's span, if the caller is within it and it has not ended."""
-        current = cast("Processing | None", context.get_value(_CURRENT))
+        current = _processing_in(context.get_current())
         if current is not None and current._hold is job._hold:
             return current
         return None
@@ -67,11 +69,20 @@ class Processing:
             self._set_error(_FAILURES[ack.outcome], ack.reason)
         self._span.end()
 
+        # Interleaved loops, as in `zip`, do not end their spans in reverse order.
+        while (outer := _processing_in(self._previous)) and outer._is_abandoned and outer._is_innermost(self._previous):
+            self._previous = outer._previous
+
         # A loop can go on in another thread or task, where `detach` would fail.
         if context.get_value(_CURRENT) is self:
             context.attach(self._previous)
-        self._previous = context.Context()  # or interleaved loops would keep all their spans alive
+            self._previous = context.Context()
+        else:
+            self._is_abandoned = True
         self._hold = None
+
+    def _is_innermost(self, within: context.Context) -> bool:
+        return trace.get_current_span(within) is self._span
 
     def __enter__(self) -> None:
         pass
@@ -85,6 +96,10 @@ class Processing:
         self._has_failed = True
         self._span.set_attribute("error.type", kind)
         self._span.set_status(trace.StatusCode.ERROR, reason.partition("\n")[0])
+
+
+def _processing_in(within: context.Context) -> Processing | None:
+    return cast("Processing | None", within.get(_CURRENT))
 
 
 def _attributes_of(item: Received) -> dict[str, Any]:

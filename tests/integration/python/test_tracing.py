@@ -170,6 +170,14 @@ def test_the_body_of_a_loop_continues_the_trace(broker: logmq.Broker, name: str,
     assert traces.named("process")[0].attributes["messaging.consumer.group.name"] == name
 
 
+def test_interleaved_loops_leave_no_span_current(broker: logmq.Broker, name: str, traces: Traces) -> None:
+    topic = broker.topic(name)
+    topic.send_many([b"a", b"b"])
+    with traces.span("outer") as outer:
+        assert len(list(zip(topic.subscribe(timeout=0), topic.subscribe(timeout=0), strict=True))) == 2
+        assert trace.get_current_span() is outer
+
+
 def test_a_loop_can_go_on_in_another_context(broker: logmq.Broker, name: str, traces: Traces, caplog: Any) -> None:
     """Starlette iterates over a streamed response in this way."""
     broker.topic(name).send_many([b"a", b"b"])

@@ -48,6 +48,11 @@ def may_have_dedup_ids(body: bytes) -> bool:
     return body.rfind(DEDUP_ID.encode()) >= 0
 
 
+def may_have_delays(body: bytes) -> bool:
+    """A quick test of uncompressed records: False if none of them has a due time or a delay."""
+    return body.rfind(DUE.encode()) >= 0 or body.rfind(DELAY.encode()) >= 0
+
+
 def priorities_in(body: bytes, record_count: int) -> set[int]:
     """The priorities of uncompressed records, without decoding them. A value that looks like a header counts, too."""
     first = _STORED_PRIORITY.search(body)

@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from heapq import merge
-from itertools import islice, starmap
+from itertools import groupby, islice, starmap
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -15,13 +16,15 @@ from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.dead_letters import REASON_HEADER, original_of
 from logmq.broker.queues.held_back import HeldJobs
 from logmq.broker.queues.holds import problems_of
-from logmq.broker.queues.job_list import NEVER, Columns
+from logmq.broker.queues.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.ranked_list import RankedList
+from logmq.broker.queues.scanning import scan
 from logmq.broker.queues.served import ServedQueue
-from logmq.broker.queues.state import Buried, Jobs, PartitionState, Purged, Requeued, Scanned
-from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
-from logmq.limits import JOBS_LISTED_SIZE_MAX
+from logmq.broker.queues.state import Buried, Jobs, PartitionState, Purged, Range, Requeued, Scanned
+from logmq.broker.queues.stretches import stretches_within
+from logmq.errors import Damaged, InvalidJobHeader, JobFinished, OffsetOutOfRange, UnknownJob, WrongJobState
+from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.records.batches import CONTROL
 from logmq.records.job_headers import read_job_headers
@@ -119,7 +122,7 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
     first, start = (0, 0) if after is None else (after.partition, after.offset + 1)
     listed: list[JobReport] = []
     for index in range(first, served.queue.topic().partition_count):
-        listed += islice(_in_state(served, index, state, start if index == first else 0), count_max - len(listed))
+        listed += await _page(served, index, state, start if index == first else 0, count_max - len(listed))
     reports = []
     size = 0
     async for job in in_turns(listed, _LISTED_PER_STEP):
@@ -128,6 +131,45 @@ async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, c
         if size >= JOBS_LISTED_SIZE_MAX:
             break
     return reports
+
+
+async def _page(served: ServedQueue, index: int, state: JobState, start: int, count: int) -> list[JobReport]:
+    """The first jobs of a partition from an offset on, including those of a backlog with priorities."""
+    queue = served.queue
+    known = list(islice(_in_state(served, index, state, start), count))
+    if state is not JobState.READY or not count or not queue.state.has_priorities:
+        return known
+    end = known[-1].id.offset if len(known) == count else NEVER
+    unread = await _peek(queue, index, Range(start, end), count)
+    found = [
+        JobReport(JobId(index, offset), state, 0, time_ms) for offset, time_ms, _ in islice(unread.entries(0), count)
+    ]
+    return sorted(known + found, key=attrgetter("id"))[:count]
+
+
+async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList:
+    """The ready jobs in the stretches of a range, until there are at least `count`. They stay unread."""
+    jobs = queue.state.partitions[index]
+    uncommitted = queue.settings.reads_uncommitted
+    seen = HeldJobs(0)
+    for stretch in stretches_within(jobs.stretches, [offsets]):
+        start = stretch.start
+        with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
+            while start < stretch.end:
+                window = await queue.context.reader.read(
+                    queue.topic(), index, start, READ_SIZE, uncommitted=uncommitted
+                )
+                async for found, next_offset in scan(window, Range(start, stretch.end), needs_keys=False):
+                    for item in found:
+                        seen.add(item, queue.context.clock.now_ms())
+                    seen.drop(jobs.cancelled.offsets_in(start, next_offset))
+                    if seen.ready.count >= count:
+                        return seen.ready
+                if window.chunk.next_offset <= start:
+                    break
+                start = window.chunk.next_offset
+                await asyncio.sleep(0)
+    return seen.ready
 
 
 async def find_job(served: ServedQueue, id: JobId) -> JobReport:
@@ -315,9 +357,15 @@ def _last_offsets(
             for index, offset in sorted(ids)
             if index in indexes and not partitions[index].has_read(offset)
         }
-    if action == _RETRIED or set(states) == {JobState.DEAD}:
+    if set(states) == {JobState.DEAD} or (action == _RETRIED and not served.queue.state.has_priorities):
         return {}
-    return {index: bounds.high_watermark - 1 for index in indexes if (bounds := served.intake.backlog.bounds(index))}
+    intake = served.intake
+    ends = {index: bounds.high_watermark for index in indexes if (bounds := intake.backlog.bounds(index))}
+    return {
+        index: end - 1
+        for index, end in ends.items()
+        if JobState.READY in states or intake.may_have_unread_delays(index, end)
+    }
 
 
 async def _change(
@@ -330,6 +378,9 @@ async def _change(
     """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
     intake = served.intake
     count = 0
+    for index, named in groupby(sorted(ids or []), attrgetter("partition")):
+        if 0 <= index < served.queue.topic().partition_count:
+            await intake.read_jobs(index, [id.offset for id in named])
     lasts = _last_offsets(served, ids, states, action)
     while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
         for index, offset in lasts.items():

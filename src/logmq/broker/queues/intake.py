@@ -10,6 +10,7 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -62,6 +63,11 @@ def _is_worth_a_read(window: Window, count: int) -> bool:
     return all(header.record_count <= 10 * count for _, header in window.headers)
 
 
+def _read_ahead_count(topic: TopicMetadata) -> int:
+    """How many ready jobs a queue keeps in memory for each partition."""
+    return max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
+
+
 class Intake:
     """Follows a queue's topic, and enters its new messages as jobs. Not thread-safe."""
 
@@ -106,6 +112,10 @@ class Intake:
         jobs = self._state.partitions[index]
         return self._damage.unread(index).start if jobs.gaps else jobs.cursor
 
+    def _end(self, index: int) -> int:
+        """The offset up to which a partition is known to be readable."""
+        return self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
+
     def _behind(self, indexes: Collection[int]) -> list[int]:
         """Those of these partitions that may have unread messages."""
         behind = []
@@ -129,8 +139,7 @@ class Intake:
         jobs = self._state.partitions[index]
         if not jobs.ready.count and self._queue.waiters:
             return True  # however many jobs wait for their keys, the next one may have another key
-        count_max = max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
-        return jobs.ready.count + jobs.blocked.count < count_max
+        return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
 
     async def refresh(self) -> TopicMetadata:
         """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
@@ -255,13 +264,47 @@ class Intake:
         """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
         topic = await self.refresh()
         for index in range(topic.partition_count):
-            end = self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
+            end = self._end(index)
             while self._position(index) < end and self._has_capacity(topic, index):
                 await self._read([index])
                 await asyncio.sleep(0)
             await self.held_back.read(index)
+        if self._state.has_priorities:
+            await self._read_doubtful(topic)
         await self.isolation.sweep()
         await self.backlog.measure(topic, again=True)
+
+    async def _read_doubtful(self, topic: TopicMetadata) -> None:
+        """Read the delayed jobs and duplicates of a backlog if they are few, so that they do not count as ready."""
+        indexes = range(topic.partition_count)
+        if ends := self._to_catch_up(indexes, 0):
+            await self._catch_up(ends, 0, self._clock.monotonic() + _CATCH_UP_TURN_S)
+        ready_max = 2 * _read_ahead_count(topic)
+        for index in indexes:
+            choose = partial(self._lookahead.doubtful_range, index, self._end(index), ready_max)
+            await self._read_out_of_turn(index, choose)
+
+    async def read_jobs(self, index: int, offsets: list[int]) -> None:
+        """Read these ascending offsets of a backlog with priorities, and little else. Raises: as `fill`."""
+        if not self._state.has_priorities:
+            return
+        end = min(self._end(index), offsets[-1] + 1)
+        while self._lookahead.position(index) < end:
+            if await self._catch_up({index: end}, 0, self._clock.monotonic() + _CATCH_UP_TURN_S):
+                break
+        await self._read_out_of_turn(index, partial(self._lookahead.range_with, index, self._end(index), offsets))
+
+    async def _read_out_of_turn(self, index: int, choose: Callable[[], Range | None]) -> None:
+        """Read the ranges that `choose` returns, until there is none."""
+        while choose():
+            async with self.lock:
+                if (unread := choose()) is None:  # it was read during the wait for the lock
+                    return
+                await self._read_chunk(self._queue.topic(), index, unread, self._should_give_way)
+            self._queue.wake()
+            if self._damage.unread(index, unread.start).start == unread.start:
+                return
+            await asyncio.sleep(0)
 
     async def read_latest(self) -> None:
         """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
@@ -271,6 +314,11 @@ class Intake:
         for index in range(topic.partition_count):
             await self.held_back.read(index, chunk_count=1)
         await self.backlog.measure(topic, again=False)
+
+    def may_have_unread_delays(self, index: int, end: int) -> bool:
+        """Whether a partition that ends at this offset may have delayed jobs that the queue has not read."""
+        stretches = self._state.partitions[index].stretches
+        return self._lookahead.position(index) < end or any(one.has_delays for one in stretches)
 
     def can_read(self, index: int, offset: int) -> bool:
         """Whether a partition has unread messages up to this offset that the queue could read now."""

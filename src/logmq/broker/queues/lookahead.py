@@ -12,6 +12,7 @@ Stretches decide only when a message is read. Whether it has been read follows f
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from operator import attrgetter
 
 from logmq.broker.queues.damage import Damage
@@ -75,7 +76,29 @@ class Lookahead:
             return None
         if jobs.has_ready_before(chosen.highest, chosen.start, count):
             return None
+        return self._next_towards(index, chosen, stretches)
 
+    def range_with(self, index: int, end: int, offsets: list[int]) -> Range | None:
+        """What to read next to get at these ascending offsets. None if no stretch before `end` has any of them."""
+        stretches = self._readable(index, end)
+        for one in stretches:
+            if wanted := offsets[bisect_left(offsets, one.start) : bisect_left(offsets, one.end)]:
+                return self._next_towards(index, one._replace(start=wanted[0], end=wanted[-1] + 1), stretches)
+        return None
+
+    def doubtful_range(self, index: int, end: int, ready_max: int) -> Range | None:
+        """What to read next to find all delayed jobs and duplicates. None if that could exceed `ready_max` jobs."""
+        stretches = self._readable(index, end)
+        doubtful = [one for one in stretches if one.has_delays or one.has_ids]
+        if not doubtful or not self._may_skip_to(index, doubtful[-1].start):
+            return None
+        if self._partitions[index].ready.count + sum([one.length for one in doubtful]) > ready_max:
+            return None
+        return self._next_towards(index, doubtful[0], stretches)
+
+    def _next_towards(self, index: int, chosen: Stretch, stretches: list[Stretch]) -> Range:
+        """The chosen stretch, or what has to be read before it."""
+        jobs = self._partitions[index]
         if not self._may_skip_to(index, chosen.start):
             return self._damage.unread(index)
         if len(jobs.gaps) > _GAPS_MAX:

@@ -412,7 +412,7 @@ class Queues:
     ) -> list[JobReport]:
         """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
 
-        Of a long backlog, only the ready jobs that the queue has read are listed.
+        Of a long backlog without priorities, only the ready jobs that the queue has read are listed.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)

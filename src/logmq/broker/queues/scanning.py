@@ -17,7 +17,13 @@ from logmq.errors import InvalidJobHeader, UnreadableBatch
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.compression import CannotDecompress
-from logmq.records.job_headers import may_have_dedup_ids, may_have_job_headers, priorities_in, read_job_headers
+from logmq.records.job_headers import (
+    may_have_dedup_ids,
+    may_have_delays,
+    may_have_job_headers,
+    priorities_in,
+    read_job_headers,
+)
 from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _INLINE_COUNT_MAX = 500
@@ -87,7 +93,7 @@ async def stretches_of(window: Window, start: int) -> list[Stretch]:
     if end <= start:
         return []
     if not window.headers:
-        return [Stretch(start, end, has_ids=False)]
+        return [Stretch(start, end, has_ids=False, has_delays=False)]
     compressed_count = sum([header.record_count for _, header in window.headers if header.compression])
     if not compressed_count:
         whole = _stretch(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
@@ -116,7 +122,7 @@ def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
         start = header.next_offset
 
     if not stretches:
-        return [Stretch(start, window.chunk.next_offset, has_ids=False)]
+        return [Stretch(start, window.chunk.next_offset, has_ids=False, has_delays=False)]
     stretches[-1] = stretches[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
     if len(stretches) > _STRETCHES_PER_CHUNK:
         return [reduce(Stretch.merged, stretches)]
@@ -125,9 +131,9 @@ def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
 
 def _stretch(start: int, end: int, body: bytes, record_count: int) -> Stretch:
     if not may_have_job_headers(body):
-        return Stretch(start, end, has_ids=False)
+        return Stretch(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
-    return Stretch(start, end, min(priorities), max(priorities), may_have_dedup_ids(body))
+    return Stretch(start, end, min(priorities), max(priorities), may_have_dedup_ids(body), may_have_delays(body))
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:

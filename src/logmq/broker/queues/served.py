@@ -133,12 +133,22 @@ class ServedQueue:
             count = len(handout.taken)
             await self._take_from(topic, index, handout)
             if len(handout.taken) == count:
+                if count and self._is_suspect_next(index):
+                    return  # the next request gets it alone
                 in_turn.remove(index)
                 continue
             used.add(index)
             self._turn = (indexes.index(index) + 1) % len(indexes)
             if not len(handout.taken) % _LOCKS_PER_TURN:
                 await asyncio.sleep(0)
+
+    def _is_suspect_next(self, index: int) -> bool:
+        jobs = self.queue.state.partitions[index]
+        if not jobs.ready.count:
+            return False
+        _, ready = jobs.most_urgent()
+        _, attempts = ready.front(1)
+        return self.queue.is_suspect(attempts[0])
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         queue = self.queue

@@ -21,7 +21,8 @@ class Stretch(NamedTuple):
     highest: int = 0
     """These two are bounds on their priorities."""
     has_ids: bool = True
-    """Whether any may have a deduplication id."""
+    has_delays: bool = True
+    """Whether any may have a deduplication id, or a due time."""
 
     @property
     def length(self) -> int:
@@ -36,7 +37,9 @@ class Stretch(NamedTuple):
         """One stretch for this one and the next."""
         lowest = min(self.lowest, following.lowest)
         highest = max(self.highest, following.highest)
-        return Stretch(self.start, following.end, lowest, highest, self.has_ids or following.has_ids)
+        has_ids = self.has_ids or following.has_ids
+        has_delays = self.has_delays or following.has_delays
+        return Stretch(self.start, following.end, lowest, highest, has_ids, has_delays)
 
 
 def append_stretch(stretches: list[Stretch], new: Stretch) -> None:

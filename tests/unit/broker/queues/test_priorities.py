@@ -463,3 +463,92 @@ async def test_messages_that_are_read_again_have_their_priorities(rig: Rig) -> N
     await rig.broker.queues.seek(GROUP, TOPIC, {0: 0})
     assert await rig.values() == [b"dead", b"high", b"low"]
     assert (jobs_of(rig).priorities.count, jobs_of(rig).dead_priorities.count) == (3, 0)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@pytest.mark.parametrize("offset", [250, 550])
+@on_both_engines
+async def test_cancelling_a_job_leaves_the_backlog_before_it_on_disk(rig: Rig, offset: int) -> None:
+    await rig.create()
+    await rig.maintain()
+    await rig.ack(await skip_backlog(rig))
+    await send_backlog(rig, priority=-10)
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset), JobId(0, offset + 2)]) == 2
+    assert jobs_of(rig).ready.count < 100
+    await rig.restart(crash=True)
+    assert await drain(rig) == sorted(set(range(601)) - {300, offset, offset + 2})
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_cancelling_many_jobs_leaves_few_gaps(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lookahead, "_GAPS_MAX", 2)
+    await rig.create()
+    await send_backlog(rig, priority=-10)
+    cancelled = Random(0).sample(range(300), 20)
+    for offset in cancelled:
+        await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset)])
+        assert len(jobs_of(rig).gaps) <= 3
+    assert await drain(rig) == sorted(set(range(300)) - set(cancelled))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_delayed_jobs_and_duplicates_in_a_backlog_are_not_counted_as_ready(rig: Rig) -> None:
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await send_backlog(rig, priority=-10)
+    await rig.send(USUAL * 30, priority=-10, delay="1h")
+    for _ in range(2):
+        await rig.send(USUAL * 30, priority=-10, dedup_id="a")
+    assert await rig.counts() == (301, 1, 0, 0)
+    assert jobs_of(rig).ready.count < 100
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DELAYED]) == 1
+    assert await drain(rig) == list(range(302))
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_backlog_is_listed_while_it_stays_on_disk(rig: Rig) -> None:
+    await rig.create()
+    await rig.ack(await skip_backlog(rig), outcome=Outcome.RETURN)
+    await send_backlog(rig, priority=-10, delay="1h")
+    await send_backlog(rig)
+    listed: list[JobId] = []
+    while page := await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY, max(listed, default=None), 70):
+        listed += [job.id for job in page]
+    assert [id.offset for id in listed] == [*range(301), *range(601, 901)]
+    assert jobs_of(rig).ready.count < 100
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_cancelling_the_delayed_jobs_leaves_the_others_on_disk(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(intake, "QUEUE_READ_AHEAD_COUNT", 50)  # more than a batch, as it really is
+    await rig.create()
+    await rig.ack(await skip_backlog(rig))
+    await rig.send(USUAL, priority=-10, delay="1h")
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.DELAYED]) == 1
+    assert jobs_of(rig).ready.count < 100
+    await send_backlog(rig, priority=-10, delay="1h")
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.DELAYED]) == 300
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_all_delayed_jobs_of_a_backlog_can_be_run_now(rig: Rig) -> None:
+    await rig.create()
+    await rig.ack(await skip_backlog(rig))
+    await send_backlog(rig, priority=-10, delay="1h")
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DELAYED]) == 300
+
+
+@on_one_broker
+async def test_a_job_that_is_handed_out_alone_is_not_overtaken_from_another_partition(rig: Rig) -> None:
+    await rig.create(partitions=2)
+    await rig.configure(queue_backoff_ms=0)
+    await rig.send(b"failed twice", priority=5)
+    for _ in range(2):
+        await rig.ack(*await rig.take(), outcome=Outcome.RETRY)
+    await rig.send(ranked(b"urgent", 9), b"usual", partition=1)
+    assert [await rig.values(3) for _ in range(3)] == [[b"urgent"], [b"failed twice"], [b"usual"]]

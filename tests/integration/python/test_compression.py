@@ -1,6 +1,7 @@
 """Compression by the client, and by the broker for every way in which messages arrive."""
 
 import socket
+import tracemalloc
 from random import Random
 
 import httpx
@@ -10,6 +11,7 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.django.options import Options
+from logmq.limits import MIB
 from logmq.records.compression import CODECS
 from logmq.results.namespace import Namespace, Url
 
@@ -53,6 +55,38 @@ def test_the_client_compresses_every_kind_of_send(broker, name, kind, codec):
     with opened(kind, broker, broker.address, compression=codec) as log:
         send_from_python(log, name)
     check_compressed(broker, name, 6)
+
+
+def offsets_from_python(broker, name):
+    return [one.offset for one in broker.topic(name).read()]
+
+
+def offsets_from_text(broker, requests):
+    with socket.create_connection(tuple(broker.address.split(":"))) as link, link.makefile("rb") as lines:
+        link.sendall(requests.encode())
+        link.shutdown(socket.SHUT_WR)
+        return [int(line[:20].split()[1]) for line in lines if line.startswith(b"MESSAGE")]
+
+
+def offsets_from_follow(broker, name):
+    return offsets_from_text(broker, f"FOLLOW {name} 0\n")
+
+
+def offsets_from_consume(broker, name):
+    return offsets_from_text(broker, "".join(f"CONSUME {name} {offset}\n" for offset in range(50)))
+
+
+@pytest.mark.parametrize("read", [offsets_from_python, offsets_from_follow, offsets_from_consume])
+def test_readers_do_not_decompress_all_that_they_have_read_at_once(broker, name, read):
+    broker.create_topic(name, settings=ZSTD)
+    broker.topic(name).send_many([bytes(1_000_000)] * 50)
+    tracemalloc.start()
+    try:
+        assert read(broker, name) == list(range(50))
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 40 * MIB
 
 
 @pytest.mark.parametrize("kind", [logmq.Client, logmq.AsyncClient])

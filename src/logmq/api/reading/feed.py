@@ -40,7 +40,8 @@ _FETCH_SIZE = MIB
 _FETCH_WAIT_S = 0.5
 """As in Kafka's clients. A broker that stops waits for the fetches under way."""
 _TAKEN_COUNT = 2_000
-"""Batches are decoded until there are so many records, which the reader gets at once."""
+_TAKEN_SIZE = 8 * MIB
+"""Batches are decoded until there are so many records or bytes of values, which the reader gets at once."""
 _WATCH_INTERVAL_S = 2.0
 """How often the topic is looked up, for partitions that were added."""
 _MISSING_INTERVAL_S = 0.25
@@ -201,6 +202,7 @@ class RecordFeed:
 
     def _decode(self, cursor: PartitionCursor) -> None:
         assert cursor.batches is not None
+        size = 0
         try:
             for records, end in cursor.batches:
                 selected = records
@@ -208,7 +210,12 @@ class RecordFeed:
                     selected = [one for one in records if cursor.decoded <= one.offset < cursor.end]
                 cursor.records += selected
                 cursor.decoded = max(cursor.decoded, min(end, cursor.end))
-                if len(cursor.records) >= _TAKEN_COUNT and end < cursor.fetched:
+                if end >= cursor.fetched:
+                    continue
+                if len(cursor.records) >= _TAKEN_COUNT:
+                    return
+                size += sum([len(one.value) for one in selected if one.value])
+                if size >= _TAKEN_SIZE:  # a compressed response can expand to gigabytes
                     return
         except LogMQError as error:  # the reader gets the records before it first
             self._fail(error)

@@ -10,6 +10,7 @@ from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import MIB
 from logmq.model import TopicMetadata
 from logmq.records import batches, frames
+from logmq.records.compression import decompress, with_codec
 from logmq.records.records import decode, values
 from logmq.storage.engine import Chunk
 
@@ -94,14 +95,17 @@ class BatchMessages:
 
     Messages before an unreadable batch are returned first. Asking for the batch itself is an error that names the next
     readable offset. Asking for a batch of more than `BATCH_COUNT_MAX` records raises LargeBatch first.
+    A chunk that expands a lot ends early: `next_offset` moves back, and the caller reads the rest again.
     """
 
-    __slots__ = ("_data", "_payloads", "_position", "_unpacked", "first_offset", "next_offset", "offsets")
+    __slots__ = ("_data", "_payloads", "_position", "_size", "_unpacked", "first_offset", "next_offset", "offsets")
 
     def __init__(self, chunk: Chunk) -> None:
         self._data = chunk.data
         self._position = 0
         """Where the next batch begins."""
+        self._size = 0
+        """The bytes that were decompressed so far."""
         self.first_offset = chunk.first_offset
         self.next_offset = chunk.next_offset
         self.offsets: list[int] = []
@@ -138,6 +142,8 @@ class BatchMessages:
         self.offsets += offsets
         self._payloads += payloads
         self._position += header.size
+        if self._size >= _CHUNK_SIZE_MAX:
+            self._end_at(header.next_offset)
         return True
 
     def _records(self, header: batches.BatchHeader) -> tuple[Sequence[int], list[bytes]]:
@@ -158,6 +164,10 @@ class BatchMessages:
 
     def _decode(self, header: batches.BatchHeader) -> tuple[Sequence[int], list[bytes]]:
         data = self._data[self._position : self._position + header.size]
+        if header.compression:
+            body = decompress(header.compression, data[batches.HEADER_SIZE :], TEXT_DECOMPRESSED_SIZE_MAX)
+            self._size += len(body)
+            data = with_codec(header, batches.Compression.NONE, body)
         if header.record_count <= header.last_offset_delta:  # compaction has removed some
             records = list(decode(data, TEXT_DECOMPRESSED_SIZE_MAX))
             return [record.offset for record in records], [record.value or b"" for record in records]
@@ -169,9 +179,13 @@ class BatchMessages:
             self._begin_after(header)
             return True
         if self.offsets and self.offsets[-1] >= offset:
-            self.next_offset, self._position = header.base_offset, len(self._data)
+            self._end_at(header.base_offset)
             return False
         raise UnreadableBatch(header.base_offset, header.next_offset, str(error)) from error
+
+    def _end_at(self, offset: int) -> None:
+        self.next_offset = offset
+        self._position = len(self._data)
 
     def _begin_after(self, header: batches.BatchHeader) -> None:
         """Drop everything up to the end of this batch, which is not needed: there must be no gap in the offsets."""
@@ -184,6 +198,9 @@ class BatchMessages:
 TEXT_DECOMPRESSED_SIZE_MAX = 16 * MIB
 """The size up to which a batch is decompressed to be shown as text. Clients limit a batch to about a MiB before they
 compress it."""
+
+_CHUNK_SIZE_MAX = 4 * MIB
+"""Decompressed bytes after which no further batch of a chunk is decoded."""
 
 BATCH_COUNT_MAX = 5_000
 """Records of a batch that is decoded at once, in up to 10 ms."""

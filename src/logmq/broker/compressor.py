@@ -6,11 +6,15 @@ would not shrink, cannot be decompressed, or would grow beyond `max.message.byte
 
 Small appends are compressed at once, and others on a thread. Meanwhile later appends to the same partitions wait for
 their turn, and those to other partitions pass.
+
+A high level can take seconds for one batch, so such topics share a thread of their own. They get a fast level while
+everybody is waiting for them: when their backlog causes backpressure, and when the broker stops.
 """
 
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Sequence
 from itertools import accumulate
 
@@ -32,8 +36,9 @@ from logmq.storage.waiters import set_outcome
 _log = logger(__name__)
 
 _INLINE_SIZE_MAX = 16 * KIB
-_INLINE_LEVEL_MAX = 9
-"""Within both, compressing takes about as long as handing the work to a thread and back."""
+"""Compressing this much takes about as long as handing the work to a thread and back, except at a high level."""
+_HIGH_LEVELS_FROM = {"gzip": 7, "lz4": 10, "zstd": 10}
+_FAST_LEVEL = 1
 _THREAD_COUNT_MAX = 2
 
 _Target = tuple[Append, TopicMetadata | None]
@@ -52,6 +57,9 @@ class Compressor:
         """For each partition with appends that are held here, the task that passes the last one on."""
         self._capacity: asyncio.Future[None] | None = None
         self._threads = asyncio.Semaphore(_THREAD_COUNT_MAX)
+        self._high_level_thread = asyncio.Semaphore(1)
+        self._hurry = threading.Event()
+        """While it is set, high levels are replaced. It is cleared when no append is held any more."""
         self._tasks = Tasks()
 
         self._store_append = store.append
@@ -66,15 +74,16 @@ class Compressor:
         """
         targets = self._targets(appends)
         if _is_quick(targets):
-            return _recode(targets)
-        async with self._threads:
-            recoded = await asyncio.to_thread(_recode, targets)
+            return self._recode(targets)
+        async with self._threads_for(targets):
+            recoded = await asyncio.to_thread(self._recode, targets)
         for error in self._dropped(targets).values():
             raise error
         return recoded
 
     async def flush(self) -> None:
         """Wait until the appends that are held now have reached the store."""
+        self._hurry.set()
         await self._tasks.wait()
 
     def _append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> Appending:
@@ -88,13 +97,15 @@ class Compressor:
         targets = self._targets(appends)
         earlier = {self._last_held[one.partition] for one in appends if one.partition in self._last_held}
         if not earlier and _is_quick(targets):
-            return self._store_append(_recode(targets), atomic=atomic, at_once=at_once)
+            return self._store_append(self._recode(targets), atomic=atomic, at_once=at_once)
 
         call = PendingCall(appends, sum([len(one.data) for one in appends]), atomic=atomic)
         if self._held_size >= 2 * self._size_max:
             call.complete([Throttled("too many messages are waiting to be compressed")] * len(appends))
             return call
         self._held_size += call.size
+        if self._held_size >= self._size_max:
+            self._hurry.set()
         task = self._tasks.start(self._append_later(call, targets, earlier))
         for append in appends:
             self._last_held[append.partition] = task
@@ -112,10 +123,11 @@ class Compressor:
             for task in earlier:
                 await task
             if _is_quick(targets):
-                await self._pass_on(call, targets, _recode(targets))
+                await self._pass_on(call, targets, self._recode(targets))
             else:
-                async with self._threads:  # kept until the store has the result, which may be larger than the call
-                    await self._pass_on(call, targets, await asyncio.to_thread(_recode, targets))
+                # The thread is kept until the store has the result, which may be larger than the call.
+                async with self._threads_for(targets):
+                    await self._pass_on(call, targets, await asyncio.to_thread(self._recode, targets))
         except Exception as error:  # the caller must get an answer
             _log.exception("an append could not be compressed")
             call.complete([Unavailable(f"the messages could not be compressed: {error}")] * len(targets))
@@ -144,9 +156,21 @@ class Compressor:
             if self._last_held.get(append.partition) is asyncio.current_task():
                 del self._last_held[append.partition]
         self._held_size -= call.size
+        if not self._held_size:
+            self._hurry.clear()
         if self._capacity is not None and self._held_size < self._size_max:
             set_outcome(self._capacity, None, None)
             self._capacity = None
+
+    def _threads_for(self, targets: list[_Target]) -> asyncio.Semaphore:
+        if any(topic is not None and _has_high_level(topic.settings) for _, topic in targets):
+            return self._high_level_thread
+        return self._threads
+
+    def _recode(self, targets: list[_Target]) -> list[Append]:
+        """The appends with the codecs of their topics. For any thread."""
+        recoder = _Recoder(self._hurry)
+        return [recoder.append(append, topic) for append, topic in targets]
 
     def _targets(self, appends: Sequence[Append]) -> list[_Target]:
         return [(append, self._topics.by_name.get(append.partition.topic)) for append in appends]
@@ -177,22 +201,22 @@ def _is_quick(targets: list[_Target]) -> bool:
     pieces = []
     for append, topic in targets:
         if topic is not None and _codec_for(append, topic) is not None:
-            if (topic.settings.compression_level or 0) > _INLINE_LEVEL_MAX:
+            if _has_high_level(topic.settings):
                 return False
             pieces.append(append.data)
     return sum(map(len, pieces)) <= _INLINE_SIZE_MAX and is_small(b"".join(pieces), _INLINE_SIZE_MAX)
 
 
-def _recode(targets: list[_Target]) -> list[Append]:
-    """The appends with the codecs of their topics. For any thread."""
-    recoder = _Recoder()
-    return [recoder.append(append, topic) for append, topic in targets]
+def _has_high_level(settings: TopicSettings) -> bool:
+    level = settings.compression_level
+    return level is not None and level >= _HIGH_LEVELS_FROM[settings.compression_type]
 
 
 class _Recoder:
     """Changes the codec of one call's batches. They share a limit on decompression, as each may expand enormously."""
 
-    def __init__(self) -> None:
+    def __init__(self, hurry: threading.Event) -> None:
+        self._hurry = hurry
         self._size_left = DECOMPRESSED_SIZE_MAX
 
     def append(self, append: Append, topic: TopicMetadata | None) -> Append:
@@ -211,10 +235,15 @@ class _Recoder:
             return batch
         body = self._body(header, batch)
         if body is not None and codec is not Compression.NONE:
-            body = shrink(codec, body, settings.compression_level)
+            body = shrink(codec, body, self._level(settings))
         if body is None or len(body) > max(settings.message_size_max_bytes, len(batch) - HEADER_SIZE):
             return batch
         return with_codec(header, codec, body)
+
+    def _level(self, settings: TopicSettings) -> int | None:
+        if self._hurry.is_set() and _has_high_level(settings):
+            return _FAST_LEVEL
+        return settings.compression_level
 
     def _body(self, header: BatchHeader, batch: Octets) -> bytes | None:
         """The uncompressed records; None if they are invalid or too large."""

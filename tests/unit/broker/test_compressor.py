@@ -1,5 +1,7 @@
 """`compression.type`: which batches change, and what happens while large ones are on a thread."""
 
+import asyncio
+import threading
 from random import Random
 
 import cramjam
@@ -7,6 +9,7 @@ import pytest
 from tests.support.batches import with_producer
 from tests.support.brokers import core_in
 
+from logmq.broker import compressor
 from logmq.broker.producing.batches import append_of
 from logmq.broker.producing.values import encode_batch
 from logmq.clock import SYSTEM_CLOCK
@@ -36,8 +39,8 @@ def batch(value, codec=Compression.NONE):
     return with_codec(batches.header_at(data, 0), codec, compress(codec, data[HEADER_SIZE:]))
 
 
-def send(broker, data, index=0):
-    encoded = append_of(broker.topics.get("t"), TopicPartition("t", index), data, SYSTEM_CLOCK.now_ms())
+def send(broker, data, index=0, topic="t"):
+    encoded = append_of(broker.topics.get(topic), TopicPartition(topic, index), data, SYSTEM_CLOCK.now_ms())
     return broker.records.append([encoded.append])
 
 
@@ -101,6 +104,52 @@ async def test_levels_take_effect(broker, codec, low, high):
         await send(broker, batch(text), index)
     sizes = [broker.records.statistics(one).size_bytes for one in broker.topics.get("t").partitions()]
     assert sizes[0] > sizes[1]
+
+
+@pytest.fixture
+async def slow_codec(broker, monkeypatch):
+    """Gives the topic a high level, which takes until the event is set. Yields that and the levels that were used."""
+    may_finish = threading.Event()
+    levels = []
+
+    def slow_shrink(codec, body, level):
+        levels.append(level)
+        if level == 19:
+            may_finish.wait()
+        return shrink(codec, body, level)
+
+    monkeypatch.setattr(compressor, "shrink", slow_shrink)
+    await broker.topics.alter("t", overrides={"compression.zstd.level": "19"})
+    yield may_finish, levels
+    may_finish.set()
+
+
+@pytest.mark.usefixtures("slow_codec")
+async def test_a_high_level_does_not_hold_up_other_topics(broker):
+    await broker.topics.create("u", format=None, overrides={"compression.type": "zstd"})
+    calls = [send(broker, batch(SMALL), index) for index in range(2)]
+    async with asyncio.timeout(10):
+        await send(broker, batch(LARGE), topic="u")
+    assert not any(call.done() for call in calls)
+
+
+async def test_a_backlog_that_pauses_all_producers_is_compressed_at_a_fast_level(broker, slow_codec):
+    may_finish, levels = slow_codec
+    may_finish.set()
+    send(broker, batch(LARGE))
+    await send(broker, batch(LARGE))
+    await send(broker, batch(SMALL))
+    assert levels == [1, 1, 19]
+
+
+async def test_a_shutdown_does_not_wait_for_a_high_level(broker, slow_codec):
+    may_finish, levels = slow_codec
+    may_finish.set()
+    call = send(broker, batch(SMALL))
+    await broker.compressor.flush()
+    await call
+    assert levels == [1]
+    assert await stored(broker) == [(Compression.ZSTD, SMALL)]
 
 
 @pytest.mark.parametrize(("chosen", "expected"), [(None, Format.BATCH), (Format.PLAIN, Format.PLAIN)])

@@ -74,7 +74,12 @@ class Registrar:
     async def look_up(self, *, deleted: bool) -> Found:
         """The version of the subject that has this schema."""
         lookups.check_subject(self._table, self._subject, deleted=deleted)
-        content = await self._canonical(self._given.content)
+        content = self._given.content
+        try:
+            content = await self._canonical(content)
+        except RegistryError:
+            if content not in self._table.ids_by_content:  # an import may have stored it without its references
+                raise
         found = self._existing(content, lookups.versions_of(self._table, self._subject, deleted=deleted))
         found = found or await self._equivalent(content, deleted=deleted, loose=True)
         if found is None:

@@ -48,13 +48,10 @@ class _Inherited(Struct, rename="camel"):
 
 
 def own(table: RegistryTable, kind: SettingKind, subject: str) -> str | None:
-    """The config or mode of exactly this subject. The registry always has one, and a config always has a level."""
+    """The config or mode of exactly this subject. The registry always has one."""
     if subject == GLOBAL:
         return in_effect(table, kind, GLOBAL)
-    found = table.setting(kind, subject)
-    if found is None or kind == "mode":
-        return found
-    return json_text(object_of(found) | {LEVEL: config_of(table, subject).compatibility_level})
+    return table.setting(kind, subject)
 
 
 def alias_target(table: RegistryTable, subject: str) -> str:

@@ -118,10 +118,9 @@ async def _write(contents: Contents, server: Address) -> None:
     async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
         work = Import(link, lambda problem: click.echo(visible_text(problem), err=True))
         mode = await work.run(contents)
+    version_count = len(contents.versions) + len(contents.unreadable)
     subject_count = len({subject for subject, _ in work.imported})
-    click.echo(
-        f"imported {len(work.imported)} of {len(contents.versions)} versions; subjects: {subject_count}", err=True
-    )
+    click.echo(f"imported {len(work.imported)} of {version_count} versions; subjects: {subject_count}", err=True)
     if mode != "READWRITE":
         click.echo(f"the registry stays in the mode {mode}, as it was before; DELETE /mode ends that", err=True)
     if work.problem_count:

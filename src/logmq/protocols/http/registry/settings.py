@@ -9,7 +9,7 @@ from msgspec import Raw
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.registry.contents import json_text
+from logmq.broker.registry.contents import json_text, object_of
 from logmq.broker.registry.settings import LEVEL
 from logmq.broker.registry.table import GLOBAL, SettingKind
 from logmq.errors import RegistryError
@@ -49,9 +49,21 @@ async def _change(request: Request, kind: SettingKind, value: str) -> None:
     about(request, f"{subject} {value}".lstrip())
 
 
+async def _with_level(request: Request, config: str) -> str:
+    """Clients expect a level in every config, so one that has none shows the registry's."""
+    fields = object_of(config)
+    if LEVEL not in fields:
+        inherited = await (await reading(request)).setting(GLOBAL, "config", True)
+        fields[LEVEL] = object_of(inherited)[LEVEL]
+    return json_text(fields)
+
+
 async def show_config(request: Request) -> Response:
     """Show a config."""
-    return answer(Raw(await _setting(request, "config", ErrorCode.SUBJECT_WITHOUT_CONFIG, "compatibility")))
+    config = await _setting(request, "config", ErrorCode.SUBJECT_WITHOUT_CONFIG, "compatibility")
+    if not flag(request, "ownOnly"):
+        config = await _with_level(request, config)
+    return answer(Raw(config))
 
 
 async def change_config(request: Request) -> Response:
@@ -64,7 +76,8 @@ async def change_config(request: Request) -> Response:
 
 async def remove_config(request: Request) -> Response:
     """Remove a subject's config, or reset the registry's. Returns what it was."""
-    return answer(Raw(await (await reading(request)).remove_setting(subject_of(request), "config")))
+    config = await (await reading(request)).remove_setting(subject_of(request), "config")
+    return answer(Raw(await _with_level(request, config)))
 
 
 async def show_mode(request: Request) -> Response:

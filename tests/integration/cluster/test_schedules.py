@@ -71,14 +71,16 @@ def test_schedules_are_migrated_in_both_directions(place: Place) -> None:  # noq
             await_ticks(log.topic("t"), ["s"])
 
 
-@pytest.mark.parametrize("earlier", EARLIER[-1:], indirect=True)
+@pytest.mark.parametrize("earlier", [EARLIER[2]], indirect=True)  # the last release without this feature
 def test_the_first_schedule_waits_for_the_end_of_a_rolling_upgrade(
     etcd: Etcd,
     tmp_path: Path,
     earlier: dict[str, str],  # noqa: F811
 ) -> None:
     with Brokers(tmp_path, etcd.address) as brokers:
-        old, new = brokers.start(variables=earlier), brokers.start()
+        old = brokers.start(variables=earlier)
+        old.await_ready()  # it could not join a cluster that was begun in a newer format
+        new = brokers.start()
         brokers.await_share(old, new)
         with logmq.Client(f"127.0.0.1:{new.port}") as log:
             log.create_topic("t")

@@ -64,14 +64,16 @@ def test_the_registry_is_migrated_in_both_directions(place: Place) -> None:  # n
         assert [register(url_of(broker), name) for name in "ABC"] == [1, 2, 3]
 
 
-@pytest.mark.parametrize("earlier", EARLIER[-1:], indirect=True)
+@pytest.mark.parametrize("earlier", [EARLIER[2]], indirect=True)  # the last release without this feature
 def test_the_first_schema_waits_for_the_end_of_a_rolling_upgrade(
     etcd: Etcd,
     tmp_path: Path,
     earlier: dict[str, str],  # noqa: F811
 ) -> None:
     with Brokers(tmp_path, etcd.address) as brokers:
-        old, new = brokers.start(variables=earlier), brokers.start()
+        old = brokers.start(variables=earlier)
+        old.await_ready()  # it could not join a cluster that was begun in a newer format
+        new = brokers.start()
         brokers.await_share(old, new)
         url = f"http://127.0.0.1:{new.port}"
         refused = httpx.post(f"{url}/subjects/A/versions", json={"schema": '"int"'}, trust_env=False, timeout=60)

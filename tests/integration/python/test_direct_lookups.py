@@ -77,10 +77,13 @@ def test_a_client_that_only_looks_up_keys_connects_after_a_few(
         assert handovers == []
 
 
-def test_lookups_work_on_a_port_for_http_only(tmp_path: Path) -> None:
+def test_on_a_port_for_http_only_lookups_work_and_other_calls_explain_why_not(tmp_path: Path) -> None:
     with logmq.Broker(tmp_path) as log:
         log.create_topic("prices", settings=COMPACTED)
         log.topic("prices").send(b"3", key="tea")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with BrokerProcess(tmp_path, f"--listen=http://{address}"), logmq.Client(address) as log:
         assert {log.topic("prices").get("tea").value for _ in range(20)} == {b"3"}
+        runner = log.topic("prices")._runner()
+        with pytest.raises(logmq.LogMQError, match="answers HTTP"):  # one attempt, since a public call would retry
+            runner.call(runner.session._cluster.layout("prices", 30))

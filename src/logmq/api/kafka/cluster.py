@@ -156,23 +156,28 @@ class ClusterClient:
             try:
                 link = await self.links.to(address, timeout_s)
                 return address, await link.ask(api, request, timeout_s)
-            except (ConnectionLost, ProtocolViolation):
+            except (ConnectionLost, ProtocolViolation) as error:
                 if (link is None or not link.has_answered) and monotonic() < began_s + SUSPICION_S:
-                    await self._explain_silence(address)
+                    await self._explain_silence(address, error)
                 raise
 
-    async def _explain_silence(self, address: Address) -> None:
+    async def _explain_silence(self, address: Address, failure: LogMQError) -> None:
         """Raise the reason why a broker ends connections at once. Kafka's protocol cannot tell it, but HTTP can."""
+        answers_http = False
         try:
             with suppress(CannotConnect, ConnectionLost, TimeoutError):
                 async with asyncio.timeout(min(2.0, self.timeout_s / 4)), HttpLink(address, self.timeout_s) as link:
                     await link.ask("GET", "/topics?limit=1")
+                    answers_http = True
         except RequestRefused as error:
             if error.code == "NOT_AUTHENTICATED":
                 needed = "set LOGMQ_USER and LOGMQ_PASSWORD_FILE (or LOGMQ_PASSWORD), or pass user= and password="
                 raise ServerError(error.code, f"the broker at {address} requires a login: {needed}") from None
             if not is_transient(error):
                 raise ServerError(error.code, f"{address} refuses this client: {error.reason}") from None
+        if answers_http and isinstance(failure, ConnectionLost):  # not final: the broker may just have restarted
+            hint = "the port answers HTTP, so check that it also accepts Kafka's protocol"
+            raise ConnectionLost(f"{failure}; {hint}") from None
 
     @asynccontextmanager
     async def http(self, timeout_s: float) -> AsyncIterator[HttpLink]:

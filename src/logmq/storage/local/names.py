@@ -16,6 +16,7 @@ have the first letters of the topic and a digest of it instead: `<200 letters>~<
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 
 from msgspec import Struct
 
@@ -89,6 +90,14 @@ def torn_name(partition: TopicPartition, offset: int, attempt: int = 1) -> str:
     """The file for bytes that were set aside at `offset`; later attempts are for when there is one already."""
     topic = _shortened(partition.topic) + (f"@{partition.index}" if partition.index else "")
     return f"{topic}+{offset:020d}.torn" + (f".{attempt}" if attempt > 1 else "")
+
+
+def unused_torn_name(partition: TopicPartition, offset: int, taken: Container[str]) -> str:
+    """The first `torn_name` that is not taken."""
+    attempt = 1
+    while (name := torn_name(partition, offset, attempt)) in taken:
+        attempt += 1
+    return name
 
 
 def parse_segment(name: str) -> SegmentName | None:

@@ -16,7 +16,7 @@ from logmq.model import TopicPartition
 from logmq.storage.calls import AppendCall
 from logmq.storage.local.files import SyncFailed
 from logmq.storage.local.journal import HEADER_SIZE
-from logmq.storage.local.names import log_name
+from logmq.storage.local.names import CHECKPOINT, index_name, log_name, torn_name
 from logmq.storage.local.recovery.findings import recovery_summary
 from logmq.storage.local.recovery.inventory import RecoveryReport
 
@@ -115,6 +115,49 @@ def test_segments_may_be_deleted_as_soon_as_a_trim_is_synced(checkpointed: bool)
     assert (report.damaged, report.cut_bytes, report.repaired_indexes) == ([], {}, [])
     assert machine.session.logs[A].log_start_offset == last + 1
     assert [name for name in machine.disk.sizes() if name.endswith(".log")] == [log_name(A, last)]
+
+
+def with_three_segments() -> Machine:
+    """A log whose segments start at 0, 9,004 and 18,008, with nothing left in the journal."""
+    machine = Machine(A)
+    for letter in (b"a", b"b", b"c"):
+        machine.put(A, letter * 9_000)
+    machine.restart()
+    return machine
+
+
+def test_a_first_segment_that_was_taken_for_deleted_is_kept_when_it_returns() -> None:
+    """It is reported, and the steps in the manual make the broker serve it again."""
+    machine = with_three_segments()
+    first = machine.disk.content("a.log")
+    for name in ("a.log", index_name(A, 0), CHECKPOINT):
+        machine.disk.unlink(name)
+    machine.recover(machine.disk.kill())
+    assert machine.session.logs[A].log_start_offset == 9_004
+
+    machine.disk.create("a.log").write_at(0, [first])
+    machine.recover(machine.disk.kill())
+    assert machine.session.report.set_aside == {torn_name(A, 0): len(first)}
+
+    machine.disk.rename(torn_name(A, 0), "a.log")
+    machine.disk.unlink(CHECKPOINT)
+    machine.recover(machine.disk.kill())
+    assert machine.session.logs[A].read(0, len(first), may_wait=True).data == first
+
+
+@pytest.mark.parametrize("is_in_journal", [True, False])
+def test_a_deleted_segment_that_returns_is_not_served(is_in_journal: bool) -> None:
+    """Its file is deleted again only if the journal proves the deletion."""
+    machine = with_three_segments()
+    first = machine.disk.content("a.log")
+    machine.session.trim(A, 9_004)
+    if not is_in_journal:
+        machine.session.checkpoint()
+    machine.disk.create("a.log").write_at(0, [first])
+    machine.recover(machine.disk.kill())
+    assert machine.session.logs[A].log_start_offset == 9_004
+    assert "a.log" not in machine.disk.sizes()
+    assert (torn_name(A, 0) in machine.disk.sizes()) != is_in_journal
 
 
 def test_a_deleted_span_undoes_nothing() -> None:

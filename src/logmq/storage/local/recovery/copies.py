@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import count
 
 from msgspec import Struct
 
@@ -24,7 +23,7 @@ from logmq.records.codec import CODECS
 from logmq.storage.conversion import copy_partition, original_of
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import HEADER_SIZE, log_id_of
-from logmq.storage.local.names import index_name, log_name, parse_segment, stored_partition, torn_name
+from logmq.storage.local.names import index_name, log_name, parse_segment, stored_partition, unused_torn_name
 from logmq.storage.local.recovery.chain import open_journal_files, read_chain
 from logmq.storage.local.recovery.repair import read_records
 
@@ -170,7 +169,7 @@ def _set_aside(files: Files, partition: TopicPartition, log: _LogFiles) -> None:
     sizes = files.sizes()
     for base, name in log.logs.items():
         if sizes[name]:
-            new = next(one for attempt in count(1) if (one := torn_name(partition, base, attempt)) not in sizes)
+            new = unused_torn_name(partition, base, sizes)
             files.rename(name, new)
             _log.warning("set aside a log that a conversion left behind", extra={"file": new, "bytes": sizes[name]})
         else:

@@ -20,7 +20,7 @@ from logmq.records.codec import Boundaries, Codec
 from logmq.storage.local.files import File
 from logmq.storage.local.index import IndexEntry
 from logmq.storage.local.log import PartitionLog
-from logmq.storage.local.names import torn_name
+from logmq.storage.local.names import unused_torn_name
 from logmq.storage.local.recovery.inventory import DamagedRange, Inventory
 from logmq.storage.local.recovery.producers import find_producers, remember_producer
 from logmq.storage.local.recovery.repair import FoundRecords, read_records, skip_damaged
@@ -165,9 +165,7 @@ class Extension:
 
     def copy(self, log: PartitionLog, file: File, offset: int, position: int, end: int) -> None:
         """Copy the range of a file that begins at `offset` to a new one with the suffix `.torn`."""
-        attempt = 1
-        while (name := torn_name(log.spec.partition, offset, attempt)) in self._inventory.sizes:
-            attempt += 1
+        name = unused_torn_name(log.spec.partition, offset, self._inventory.sizes)
         copy = self._inventory.files.create(name)
         copy.truncate(0)
         for start in range(position, end, _COPY_SIZE):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from itertools import pairwise
 
 from msgspec import Struct, field
 
@@ -13,8 +14,9 @@ from logmq.storage.engine import LogSpec
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import HEADER_SIZE, Index, IndexEntry, log_id_of
 from logmq.storage.local.log import PartitionLog
-from logmq.storage.local.names import index_name, log_name, parse_segment, stored_partition
+from logmq.storage.local.names import index_name, log_name, parse_segment, stored_partition, unused_torn_name
 from logmq.storage.local.opened import OpenFiles
+from logmq.storage.local.refusal import NO_SPACE
 from logmq.storage.local.segment import Segment
 
 
@@ -156,8 +158,47 @@ class Inventory:
         segment.index.cut(0)
         return True
 
+    def remove_before_start(self, log: PartitionLog, trimmed: int) -> None:
+        """Delete the segments before the log's first if the journal's trim to `trimmed` covers them, or set them aside.
+
+        A start offset in the checkpoint proves no deletion: an earlier recovery may have guessed it from the files that
+        were there. Call this before the next checkpoint, after which the journal's trims are no longer read.
+        Durability: none before the names are synced. Raises: OSError, SyncFailed.
+        """
+        partition = log.spec.partition
+        first = log.segments[0].base_offset
+        earlier = [base for base in self.bases(partition) if base < first]
+        if not earlier:
+            return
+
+        self.files.sync_names()  # this recovery may have created the only segment that stays
+        for base, end in pairwise([*earlier, first]):
+            self._bases[partition].remove(base)
+            if end <= trimmed or not self.sizes[log_name(partition, base)]:
+                self._delete(partition, base)
+            else:
+                self._set_aside(partition, base)
+
+    def _set_aside(self, partition: TopicPartition, base_offset: int) -> None:
+        """Rename a segment to a `.torn` file. Its index stays, as nothing else has the times of plain messages."""
+        name = log_name(partition, base_offset)
+        torn = unused_torn_name(partition, base_offset, self.files.names())
+        try:
+            self.files.rename(name, torn)
+        except OSError as error:
+            if error.errno not in NO_SPACE:
+                raise
+            self.report.unknown_files.append(name)  # the next start tries again
+        else:
+            self.opened.forget(name)
+            self.report.set_aside[torn] = self.sizes[name]
+
+    def _delete(self, partition: TopicPartition, base_offset: int) -> None:
+        self.opened.delete(log_name(partition, base_offset))
+        self.opened.delete(index_name(partition, base_offset))
+
     def delete_unused(self, logs: Iterable[PartitionLog]) -> None:
-        """Delete the segments that no log has any more, as they were trimmed or have no finished commit.
+        """Delete the segments that no log has any more, as they have no finished commit.
 
         Only after a checkpoint: if recovery is interrupted, the next one would take them for lost ones.
         Durability: they are gone for good once this returns. Raises: OSError, SyncFailed.
@@ -167,8 +208,7 @@ class Inventory:
             kept = {segment.base_offset for segment in log.segments}
             unused += [(log.spec.partition, base) for base in self.bases(log.spec.partition) if base not in kept]
         for partition, base_offset in unused:
-            self.opened.delete(log_name(partition, base_offset))
-            self.opened.delete(index_name(partition, base_offset))
+            self._delete(partition, base_offset)
         if unused:
             self.files.sync_names()
 

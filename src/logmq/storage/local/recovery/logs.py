@@ -1,4 +1,4 @@
-"""Steps 1 to 3 of a recovery: opening each log up to its end."""
+"""Steps 1 to 4 of a recovery: opening each log up to its end."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ def open_logs(
     """All logs up to their ends, with the last commit that counts."""
     extension = Extension(inventory, clock, checksums_lost=bool(chain.missing))
     remainder = Remainder(inventory, extension, may_be_unfinished=not chain.write_ahead)
-    opener = Opener(inventory, extension, start.logs, _trims(chain))
+    trims = _trims(chain)
+    opener = Opener(inventory, extension, start.logs, trims)
     known_ids = {*start.logs, *chain.log_ids}
     by_id: dict[int, PartitionLog] = {}
     logs: dict[TopicPartition, PartitionLog] = {}
@@ -42,6 +43,8 @@ def open_logs(
         (all_whole if partition in found else remainder).settle(log)
         log.trim(min(log.log_start_offset, log.tail.offset))
         log.publish()
+    for log_id, log in by_id.items():
+        inventory.remove_before_start(log, trims.get(log_id, 0))
     return logs, last_commit
 
 

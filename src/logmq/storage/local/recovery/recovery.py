@@ -6,7 +6,8 @@
      their checksum and it was never acknowledged, it is undone together with all later ones. If it was acknowledged,
      the disk has lost it: its range is reported, reading it fails, and everything after it is served.
   3. Decide on what logs have beyond that: whole records are served, the rest is set aside (remainder.py).
-  4. Remove trimmed files, sync everything, make a checkpoint.
+  4. Delete the segments that the journal has trimmed, and set aside any others before a log's start (inventory.py).
+  5. Sync everything, make a checkpoint.
 
 Nothing is served or appended before all this is durable. Recovery may be interrupted at any moment and started again:
 until the new checkpoint is in place, it writes only what the journal still holds. On a full disk there is no space for

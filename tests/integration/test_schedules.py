@@ -342,13 +342,14 @@ def test_the_command_line_sets_lists_and_deletes_schedules(broker: Broker) -> No
 
 
 @pytest.mark.long
-def test_a_restored_backup_continues_its_schedules(broker: Broker, tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", [[], ["--topic=t"]])
+def test_a_restored_backup_continues_its_schedules(broker: Broker, tmp_path: Path, options: list[str]) -> None:
     first_ms = next_ms(broker.topic("t").schedule("s", b"x", every=HOUR_S))
     broker.move_time(HOUR_S)
     url = f"file://{tmp_path / 'backup'}"
     for command in (
         ["backup", "--to", url, "--server", broker.address],
-        ["restore", "--from", url, f"--data-dir={tmp_path}/new"],
+        ["restore", "--from", url, f"--data-dir={tmp_path}/new", *options],
     ):
         code, words = processes.logmq(*command)
         assert code == 0, words

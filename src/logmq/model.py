@@ -35,9 +35,11 @@ SCHEDULES_TOPIC = "__logmq_schedules"
 SCHEMAS_TOPIC = "__logmq_schemas"
 """The schema registry. Without this topic it has never been changed."""
 
+STREAMS_TOPIC = "__durable_streams"
+"""The state of durable streams. Without this topic there has never been one."""
+
 INTERNAL_TOPICS = frozenset(
-    {OFFSETS_TOPIC, QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC}
-    | {"__durable_streams", "__migration"}
+    {OFFSETS_TOPIC, QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, STREAMS_TOPIC, TRANSACTIONS_TOPIC, "__migration"}
 )
 """The topics that belong to the broker. Other names that begin with `__` are free, as in Kafka: Debezium, Strimzi and
 Cruise Control use some."""

@@ -35,7 +35,7 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.metrics import Metrics, TlsMetrics
-from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, TopicMetadata, TopicPartition
+from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, STREAMS_TOPIC, TopicMetadata, TopicPartition
 from logmq.storage.engine import LogStore, Membership, Meta
 
 if TYPE_CHECKING:
@@ -160,13 +160,15 @@ class BrokerCore(TopicLogs):
         await self._end_hanging_transactions()
         if not self.alone or len(self.queue_registry) or QUEUES_TOPIC in self.topics.names():
             await self.queues.start()
+        if not self.alone or STREAMS_TOPIC in self.topics.names():
+            await self.streams.coordinators.start()  # streams expire even if nobody asks for them
 
     async def stop(self) -> None:
         """Store what the queues have pending, and stop their background work. Call it before the store is closed."""
         self.groups.coordinators.stop_rechecking()
         self.transactions.coordinators.stop_rechecking()
         if "streams" in vars(self):
-            self.streams.coordinators.stop_rechecking()
+            await self.streams.coordinators.close()
         if "registry" in vars(self):
             await self.registry.close()
         if "schedules" in vars(self):
@@ -225,7 +227,7 @@ class BrokerCore(TopicLogs):
 
     @cached_property
     def streams(self) -> Streams:
-        """The durable streams. Loaded with their first request."""
+        """The durable streams. A single broker loads them with the first one."""
         from logmq.broker.streams.streams import Streams  # noqa: PLC0415
 
         return Streams(self, self._own_store, self.drop_topic, self._clock)

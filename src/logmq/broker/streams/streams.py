@@ -40,7 +40,13 @@ class Streams:
         self._clock = clock
         self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.coordinators = Coordinators(
-            store, logs.topics, TABLE, self._load, table_of=lambda table: table, router=logs.cluster.router
+            store,
+            logs.topics,
+            TABLE,
+            self._load,
+            table_of=lambda table: table,
+            router=logs.cluster.router,
+            loads_in_background=True,
         )
 
     async def _load(self, partition: TopicPartition) -> StreamTable:

@@ -13,11 +13,11 @@ from logmq.broker.tables.table import Table, write_together
 from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.limits import STREAM_PRODUCERS_MAX
-from logmq.model import TopicPartition
+from logmq.model import STREAMS_TOPIC, TopicPartition
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, LogStore
 
-TABLE = "__durable_streams"
+TABLE = STREAMS_TOPIC
 _ROW_SIZE_TYPICAL = 300
 _PRODUCER_SIZE_TYPICAL = 130
 _ROWS = msgspec.json.Decoder(Row | ProducerRow)

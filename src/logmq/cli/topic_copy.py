@@ -17,6 +17,12 @@ from logmq.client.progress import progress_reports
 from logmq.model import Format
 from logmq.wire.http.topics import CONVERT_TOPIC, COPY_TOPIC, CopyProgress, NewCopy
 
+stored_as_option = click.option(
+    "--stored-as",
+    type=OneOf(Format),
+    help="Storage format: plain (values only) or batch (also keys, headers and timestamps).",
+)
+
 
 @click.command()
 @topic_argument
@@ -31,11 +37,7 @@ from logmq.wire.http.topics import CONVERT_TOPIC, COPY_TOPIC, CopyProgress, NewC
 @click.option("end", "--until", type=Position(), default="latest", help="Stop before this position.")
 @partitions_option
 @settings_option
-@click.option(
-    "--stored-as",
-    type=OneOf(Format),
-    help="Storage format: plain (values only) or batch (also keys, headers and timestamps).",
-)
+@stored_as_option
 @click.option("--append", is_flag=True, help="Append to an existing topic.")
 @server_option
 def copy(

@@ -15,7 +15,6 @@ from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.details import count_cell, details_of, end_header, print_transactions
 from logmq.cli.http_calls import over_http
 from logmq.cli.options import (
-    OneOf,
     OutputFormat,
     ask_to_delete,
     format_option,
@@ -24,7 +23,7 @@ from logmq.cli.options import (
     yes_option,
 )
 from logmq.cli.terminal import Cell, print_json, print_table
-from logmq.cli.topic_copy import convert, copy
+from logmq.cli.topic_copy import convert, copy, stored_as_option
 from logmq.client.address import Address
 from logmq.client.listings import NoListing, listed_topics
 from logmq.errors import LogMQError
@@ -85,11 +84,7 @@ def _listed(server: Address, *, every: bool) -> list[dict[str, Any]]:
 @topic_argument
 @partitions_option
 @settings_option
-@click.option(
-    "--stored-as",
-    type=OneOf(Format),
-    help="Storage format: plain (values only) or batch (also keys, headers and timestamps).",
-)
+@stored_as_option
 @server_option
 def create(
     topic: str,

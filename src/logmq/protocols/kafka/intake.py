@@ -24,10 +24,7 @@ from logmq.limits import (
     KAFKA_RECEIVE_TIME_MAX_S,
     KAFKA_SMALL_REQUEST_SIZE,
 )
-from logmq.log_relay import logger
 from logmq.protocols.kafka.framing import BufferPool
-
-_log = logger(__name__)
 
 _CHECK_INTERVAL_S = 1.0
 

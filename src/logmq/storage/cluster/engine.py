@@ -16,7 +16,6 @@ from uuid import uuid4
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
-from logmq.log_relay import logger
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.cost import publish_rates
 from logmq.storage.cluster.etcd_space import watch_space
@@ -44,8 +43,6 @@ from logmq.storage.cluster.view import announcement
 from logmq.storage.engine import Node
 from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
-
-_log = logger(__name__)
 
 LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""

@@ -50,7 +50,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Collection, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -102,8 +101,6 @@ PACKS = "packs/"
 UNSWEPT = "unswept/"
 ACKNOWLEDGED = "acknowledged/"
 PROBES = "probe/"
-
-T = TypeVar("T")
 
 
 class Head(msgspec.Struct, frozen=True, array_like=True):

@@ -25,7 +25,6 @@ from logmq.clock import monotonic
 from logmq.config import SyncMode
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import COMMIT_SIZE_MAX, KIB, LOOP_COMMIT_CALLS_MAX, LOOP_COMMIT_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
@@ -33,7 +32,6 @@ from logmq.storage.waiters import set_outcome
 
 T = TypeVar("T")
 
-_log = logger(__name__)
 
 QUICK_COMMIT_S = 0.001
 """If commits take longer than this on average, they go to the thread."""

@@ -143,7 +143,7 @@ class Positions:
 class Window:
     """A chunk, and the offsets at which its frames or batches start."""
 
-    __slots__ = ("_payloads", "_positions", "_split", "chunk", "headers", "is_plain", "offsets", "size")
+    __slots__ = ("_payloads", "_positions", "_sound", "_split", "chunk", "headers", "is_plain", "offsets", "size")
 
     def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
         self._positions = positions
@@ -159,6 +159,8 @@ class Window:
         """Those of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
         """Only the last one, since a batch can expand a thousandfold."""
+        self._sound: set[int] = set()
+        """The numbers of the batches that were checked and handed out whole, as they can be to other groups."""
 
     @property
     def is_complete(self) -> bool:
@@ -222,19 +224,23 @@ class Window:
     async def _select_records(self, number: int, offsets: list[int], into: Selection) -> int:
         """Add messages of one batch. Returns how many of the offsets have been dealt with."""
         position, header = self.headers[number]
+        size_left = into.size_max - into.size
+        size = header.size
+        is_whole = len(offsets) == header.record_count and size <= size_left
+        stored = self.chunk.data[position : position + size] if is_whole else b""
+        if is_whole and number in self._sound:
+            into.add(stored, offsets)
+            return len(offsets)
+
         split = self._split
-        stored = b""
         if split is None or split.header is not header:
             try:
-                split = await self._split_batch(header, self.chunk.data[position : position + header.size])
+                split = await self._split_batch(header, self.chunk.data[position : position + size])
             except (MalformedRecord, CannotDecompress) as error:
                 into.missing += offsets
                 into.malformed |= dict.fromkeys(offsets, str(error))
                 return len(offsets)
-        size_left = into.size_max - into.size
-        if len(offsets) == header.record_count and header.size <= size_left:
-            stored = self.chunk.data[position : position + header.size]
-        elif (count := split.count_within(offsets, size_left)) < len(offsets):
+        if not is_whole and (count := split.count_within(offsets, size_left)) < len(offsets):
             if not count and (into.found or not into.needs_one):
                 into.is_full = True
                 return 0
@@ -244,6 +250,8 @@ class Window:
             into.add(part.batch, part.offsets)
             if header.attributes & TRANSACTIONAL:
                 into.transactional.append(Range(header.base_offset, header.next_offset))
+            elif part.batch is stored and header.record_count > header.last_offset_delta:
+                self._sound.add(number)
         if len(part.offsets) < len(offsets):
             into.missing += sorted({*offsets}.difference(part.offsets))
             into.malformed |= part.malformed
@@ -289,6 +297,9 @@ class JobReader:
         self._sizes: dict[Window, tuple[_Source, int]] = {}
         """All windows with the size that was counted for them, the least recently used first."""
         self._size = 0
+        self._latest: Window | None = None
+        """The last one that was read. All queues of a topic read its new messages, one right after the other."""
+        self._latest_source: _Source | None = None
 
     async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
         """Read a chunk. Raises: as `RecordStore.read`."""
@@ -296,10 +307,11 @@ class JobReader:
         chunk = self._records.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
         if chunk is None:
             chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
-        known = self._find((topic.id, index), offset)
-        if known is not None and known.chunk == chunk:  # another queue has just read the same new messages
-            return known
-        return Window(topic, chunk, self._positions)
+        source = (topic.id, index)
+        if self._latest is None or self._latest_source != source or self._latest.chunk != chunk:
+            self._latest = Window(topic, chunk, self._positions)
+            self._latest_source = source
+        return self._latest
 
     async def select(
         self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int, *, needs_one: bool = True

@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import reduce
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple, TypeAlias
 
 from logmq.broker.queues.reading import Window
@@ -33,6 +34,10 @@ _RUN_COUNT = 200
 """Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
 _STRETCHES_PER_CHUNK = 8
 """A chunk whose batches differ more often becomes a single stretch."""
+_SAME_AGE_MS = 100
+"""Jobs that were sent one by one within this time are entered together, with the time of the first."""
+_attributes = attrgetter("attributes")
+_record_count = attrgetter("record_count")
 _DUE_MAX_MS = 253_402_300_799_999
 """The end of the year 9999, after which clients cannot show a date."""
 
@@ -153,6 +158,11 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
         return
     data = window.chunk.data
     may_need_records = needs_keys or may_have_job_headers(data)
+    if not may_need_records and len(window.headers) > 1 and _is_one_run(window):
+        _, earliest = window.headers[0]
+        yield from _runs(earliest, max(cursor, earliest.base_offset), min(end, window.chunk.next_offset))
+        return
+
     for position, header in window.headers:
         first = max(cursor, header.base_offset)
         stop = min(end, header.next_offset)
@@ -169,6 +179,15 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
                 yield UnreadableBatch(first, stop, str(error))
                 continue
         yield from _runs(header, first, stop)
+
+
+def _is_one_run(window: Window) -> bool:
+    """Whether its batches are ordinary, have no gaps, and are of about the same age."""
+    headers = [header for _, header in window.headers]
+    times_ms = [header.max_timestamp_ms for header in headers]
+    if max(times_ms) - min(times_ms) > _SAME_AGE_MS or any(map(_attributes, headers)):
+        return False
+    return sum(map(_record_count, headers)) == window.chunk.next_offset - headers[0].base_offset
 
 
 def _runs(header: BatchHeader, first: int, stop: int) -> Iterator[Run]:

@@ -56,3 +56,15 @@ async def test_each_acknowledgement_of_one_lock_gets_its_own_answer(rig: Rig) ->
     assert await finish(4, 4) == [None, JobFinished]
     await rig.restart(crash=True)
     assert await finish(0, 1, 5) == [JobFinished, JobFinished, None]
+
+
+@on_one_broker
+async def test_each_group_gets_every_message_that_was_sent_singly(rig: Rig) -> None:
+    await rig.create()
+    sent = [b"%d" % number for number in range(30)]
+    for value in sent:
+        await rig.send(value)
+
+    for group in ("first", "second"):
+        assert await rig.values(7, group=group) == sent[:7]
+        assert await rig.values(group=group) == sent[7:]

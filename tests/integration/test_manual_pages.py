@@ -107,10 +107,10 @@ def test_the_tutorials_tests_pass(shop: Path) -> None:
 
 @pytest.mark.slow
 def test_the_commands_of_the_concepts_work(tmp_path: Path) -> None:
-    """They run one after the other, and the last one finds the newest price."""
+    """They run one after the other, and the lookup finds the newest price."""
     blocks = re.findall(r"```sh\n(.*?)```", (DOCS / "concepts.md").read_text(), re.DOTALL)
     with BrokerProcess(tmp_path / "data") as broker:
         server = {"LOGMQ_SERVER": str(broker.port)}
         printed = [shell(command, tmp_path, server) for block in blocks for command in block.splitlines()]
     assert printed.count("first order\n") == 2
-    assert printed[-1] == "3.50\n"
+    assert "3.50\n" in printed

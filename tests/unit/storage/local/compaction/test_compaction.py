@@ -98,7 +98,9 @@ async def test_more_keys_than_fit_in_memory_take_several_rounds(monkeypatch: pyt
             writer.check(await records_in(store))
         assert sizes == sorted(sizes, reverse=True)
         assert len(set(sizes)) > 5
-        assert len(await records_in(store)) < 1.3 * 100
+        active_offset = store._logs[T0].segments[-1].base_offset  # the last segment is not compacted
+        keys = [key for offset, (key, _) in (await records_in(store)).items() if offset < active_offset]
+        assert len(keys) == len(set(keys))
 
 
 async def test_reads_succeed_while_segments_are_replaced() -> None:

@@ -23,17 +23,24 @@ TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
     "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "sentry-sdk", "time-machine",
 )  # fmt: skip
-UNLOCKED_TOOLS = ("django>=5.2", "httpx>=0.28", "numpy>=2")
+UNLOCKED_TOOLS = (
+    "django>=5.2",
+    "httpx>=0.28",
+    "numpy>=2",
+    "opentelemetry-sdk>=1.29",
+    *(f"opentelemetry-instrumentation-{client}>=0.50b0" for client in ("aiokafka", "confluent-kafka", "kafka-python")),
+)
 """Their versions depend on the interpreter or on LogMQ's dependencies."""
 
 SCHEMA_EXTRAS = ("payloads", "registry")
 SCHEMA_TESTS = ("tests/unit/payloads", "tests/unit/schemas")
-ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster")
+ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster", "opentelemetry")
 OTHER_TESTS = (
     "tests/contract/test_connections_contract.py",
     "tests/integration/backup",
     "tests/integration/celery",
     "tests/integration/http",
+    "tests/integration/python/test_tracing.py",
     "tests/integration/test_schedules.py",
     "tests/integration/test_tls.py",
     "tests/unit/api",

@@ -18,6 +18,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
@@ -113,6 +114,15 @@ def family(pid: int) -> list[int]:
     return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
 
 
+def stop(worker: subprocess.Popen[bytes]) -> None:
+    """Let it reap its children first: the processor time of orphans would count as that of other programs."""
+    worker.terminate()
+    with suppress(subprocess.TimeoutExpired):
+        worker.communicate(timeout=5)
+    with suppress(ProcessLookupError):
+        os.killpg(worker.pid, signal.SIGKILL)
+
+
 def measure(contender: Contender, concurrency: int, server: ServerProcess, duration_s: float) -> Figures:
     queue = f"q{uuid4().hex}"
     subprocess.run(contender.command("fill", server, queue, contender.job_count), check=True)
@@ -124,7 +134,7 @@ def measure(contender: Contender, concurrency: int, server: ServerProcess, durat
             assert began["count"] >= contender.warm_up_count, f"{contender.title} does not work"
             ended = progress.wait(0.9 * contender.job_count, duration_s)
         finally:
-            os.killpg(worker.pid, signal.SIGKILL)
+            stop(worker)
     used = {name: ended[name] - began[name] for name in began}
     cpu_us = {f"{side}'s CPU, µs": used[f"{side}_cpu_s"] / used["count"] * 1e6 for side in ("worker", "server")}
     return {RATE: used["count"] / used["s"], **cpu_us}

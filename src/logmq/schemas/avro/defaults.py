@@ -1,6 +1,6 @@
 """Whether a reader can use a field's default for a record that lacks the field.
 
-Many schemas in use have defaults that the specification forbids but that do no harm. So these are the wider rules of
+Many schemas in use have defaults that Avro's standard forbids but that do no harm. So these are the wider rules of
 the reader in Avro's Java library 1.12, which throws an exception for any other default.
 """
 

@@ -116,9 +116,10 @@ def family(pid: int) -> list[int]:
 
 def stop(worker: subprocess.Popen[bytes]) -> None:
     """Let it reap its children first: the processor time of orphans would count as that of other programs."""
-    worker.terminate()
-    with suppress(subprocess.TimeoutExpired):
-        worker.communicate(timeout=5)
+    if worker.poll() is None and len(family(worker.pid)) > 1:
+        worker.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            worker.communicate(timeout=5)
     with suppress(ProcessLookupError):
         os.killpg(worker.pid, signal.SIGKILL)
 

@@ -66,7 +66,7 @@ def test_reads_what_logmq_compressed(
         pytest.skip("the Kafka client library lacks the feature")
     values = [b"short " * 50, b"long " * 40_000]
     with logmq.Client(f"127.0.0.1:{broker.port}", compression=codec) as log:
-        log.create_topic(topic_name, settings={"compression.type": codec})
+        log.create_topic(topic_name, partitions=1, settings={"compression.type": codec})
         for value in values:
             log.topic(topic_name).send(value)
         for value in values:

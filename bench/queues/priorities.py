@@ -35,9 +35,7 @@ def urgent_job(directory: Path, count: int, priority: int) -> dict[str, float]:
         starts.append(time.monotonic())
 
     with LogMQServer(directory) as server, Client(f"{server.address.host}:{server.address.port}") as client:
-        with connect(server) as admin:
-            admin.sendall(b"CREATE jobs 1 format=batch\n")
-            receive_until(admin, b"\n")
+        _create(server, "jobs")
         jobs = client.topic("jobs")
         jobs.send_many(repeat(_value(priority), _FIRST_COUNT), priority=priority or None)
         with _repeating(server, work), _repeating(server, _work_elsewhere) as waits_s:
@@ -61,16 +59,15 @@ def mixed_jobs(directory: Path, count: int) -> dict[str, float]:
     """A backlog with random priorities from -100 to 100, which a new queue reads; then a crash and a restart."""
     random = Random(1)
     with LogMQServer(directory) as server, connect(server) as worker:
-        worker.sendall(b"CREATE jobs 1 format=batch\n")
-        receive_until(worker, b"\n")
-        _fill(server, [*[random.randint(-100, 99) for _ in range(count)], 100])
+        _fill(server, "jobs", [*[random.randint(-100, 99) for _ in range(count)], 100])
+        _fill(server, "usual", repeat(0, count))
         with _repeating(server, _work_elsewhere) as waits_s:
             began_s = time.monotonic()
             while _take(worker) != 100:
                 time.sleep(0.05)
-            read_s, began_s = time.monotonic() - began_s, time.monotonic()
-            taken = [_take(worker) for _ in range(_TAKEN_COUNT)]
-            jobs_per_s = _TAKEN_COUNT / (time.monotonic() - began_s)
+            read_s = time.monotonic() - began_s
+            taken, jobs_per_s = _take_many(worker, b"g jobs")
+            _, usual_per_s = _take_many(worker, b"g usual")
         assert taken == sorted(taken, reverse=True)
         peak = server.memory_peak_bytes()
         server.kill()
@@ -79,6 +76,7 @@ def mixed_jobs(directory: Path, count: int) -> dict[str, float]:
         return {
             "until the most urgent job starts, s": read_s,
             "jobs per second": jobs_per_s,
+            "ratio to a backlog without priorities": jobs_per_s / usual_per_s,
             "longest job of another group, ms": 1000 * max(waits_s),
             "from the start after `kill -9` to a job, s": time.monotonic() - server.started_s,
             "peak memory, MB": max(peak, server.memory_peak_bytes()) / 1e6,
@@ -91,11 +89,18 @@ def _value(priority: int) -> bytes:
     return word + PAYLOAD[len(word) :]
 
 
-def _fill(server: LogMQServer, priorities: Iterable[int]) -> None:
+def _create(server: LogMQServer, topic: str) -> None:
+    with connect(server) as admin:
+        admin.sendall(f"CREATE {topic} 1 format=batch\n".encode())
+        receive_until(admin, b"\n")
+
+
+def _fill(server: LogMQServer, topic: str, priorities: Iterable[int]) -> None:
+    _create(server, topic)
     producer = Producer({"bootstrap.servers": f"{server.address.host}:{server.address.port}"})
     for number, priority in enumerate(priorities, 1):
         headers = [("logmq-job-priority", b"%d" % priority)] if priority else []
-        producer.produce("jobs", _value(priority), headers=headers)
+        producer.produce(topic, _value(priority), headers=headers)
         if not number % 20_000:
             assert producer.flush(60) == 0
     assert producer.flush(60) == 0
@@ -109,6 +114,13 @@ def _take(worker: socket.socket, queue: bytes = b"g jobs") -> int:
     worker.sendall(b"DONE %s %s\n" % (queue, words[1]))
     receive_until(worker, b"OK\n")
     return int(words[4])
+
+
+def _take_many(worker: socket.socket, queue: bytes) -> tuple[list[int], float]:
+    """The priorities of the next jobs, and how many of them were taken and finished per second."""
+    began_s = time.monotonic()
+    taken = [_take(worker, queue) for _ in range(_TAKEN_COUNT)]
+    return taken, _TAKEN_COUNT / (time.monotonic() - began_s)
 
 
 def _work_elsewhere(client: socket.socket) -> None:

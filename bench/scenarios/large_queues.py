@@ -102,8 +102,8 @@ def ordered(broker: Broker, count: int) -> None:
     """A backlog of jobs with 100 keys, all of which are busy."""
     broker.configure({"queue.key.order": "true"})
     broker.send({"key": b"%d" % (number % 100), "value": b"job"} for number in range(count))
-    held: list[str] = []
-    broker.step(f"read {count:,} ordered jobs", lambda: held.extend(broker.take(200)))
+    held = broker.take(100)
+    broker.step(f"read {count:,} ordered jobs", broker.take)  # it finds no free key, and so reads them all
     broker.tell("reject", receipt=held[0])
     broker.step("retry one dead job, and take it", lambda: (broker.tell("jobs/retry", states=["dead"]), broker.take()))
     broker.step("list 1,000 of them", lambda: broker.call("GET", f"{_QUEUE}/jobs?state=ready&limit=1000"))

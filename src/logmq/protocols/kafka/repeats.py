@@ -3,8 +3,8 @@
     size | API key, version | correlation id | the same as before | length | records
                                                12                            up to the end, but for empty tags
 
-What is the same is compared instead of decoded, and its partition is not looked up again, which saves two fifths of the
-processor time. Everything unusual is left to the general path, which knows all errors.
+What is the same is compared instead of decoded, and its partition is not looked up again, which saves a tenth of the
+broker's processor time for a send. Everything unusual is left to the general path, which knows all errors.
 """
 
 from __future__ import annotations

@@ -1,15 +1,31 @@
 """The deduplication ids that a queue has seen lately, each with the time of its message.
 
 They are spread over several dictionaries, because growing one with a million entries holds the event loop for 0.1 s.
+These are plain dictionaries, which the garbage collector skips if they have only bytes and numbers (up to Python 3.13).
+With `OrderedDict`, a million ids add 0.3 s to a collection.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from itertools import islice
 from zlib import crc32
 
+from msgspec import Struct
+
 _SHARD_COUNT = 32
+_OLDEST_COUNT = 64
+"""How many ids are fetched from the front of a shard at once. Each fetch has to skip the entries deleted there."""
+
+
+class _Shard(Struct):
+    """Some of the ids."""
+
+    times_ms: dict[bytes, int] = {}
+    """In the order in which the ids were added."""
+    oldest: list[bytes] = []
+    """The first few of them, in reverse order."""
 
 
 class DedupIds:
@@ -18,24 +34,24 @@ class DedupIds:
     __slots__ = ("_before", "shards")
 
     def __init__(self) -> None:
-        self.shards: defaultdict[int, OrderedDict[bytes, int]] = defaultdict(OrderedDict)
-        """Each is in the order in which its ids were added."""
+        self.shards: defaultdict[int, _Shard] = defaultdict(_Shard)
         self._before: dict[bytes, int | None] | None = None
         """While `copies` is being iterated: the ids that were added since, each with the time that it had then."""
 
     def __len__(self) -> int:
-        return sum(map(len, self.shards.values()))
+        return sum([len(shard.times_ms) for shard in self.shards.values()])
 
     def get(self, dedup_id: bytes) -> int | None:
         """The time of an id, if it is known."""
-        return self.shards[crc32(dedup_id) % _SHARD_COUNT].get(dedup_id)
+        return self.shards[crc32(dedup_id) % _SHARD_COUNT].times_ms.get(dedup_id)
 
     def update(self, ids: Mapping[bytes, int]) -> None:
         """Add ids, or give them a new time."""
         for dedup_id, time_ms in ids.items():
             shard = self.shards[crc32(dedup_id) % _SHARD_COUNT]
-            old_ms = shard.pop(dedup_id, None)  # unlike `move_to_end`, this keeps the underlying dict in order, too
-            shard[dedup_id] = time_ms
+            if (old_ms := shard.times_ms.pop(dedup_id, None)) is not None:
+                shard.oldest.clear()  # it may have this id, which moves to the end
+            shard.times_ms[dedup_id] = time_ms
             if self._before is not None:
                 self._before.setdefault(dedup_id, old_ms)
 
@@ -50,7 +66,7 @@ class DedupIds:
     def _copies(self, before: dict[bytes, int | None]) -> Iterator[dict[bytes, int]]:
         try:
             for number in list(self.shards):
-                copy = dict(dict.items(self.shards.get(number, OrderedDict())))  # faster than its own methods
+                copy = self.shards.get(number, _Shard()).times_ms.copy()
                 for dedup_id in before.keys() & copy.keys():
                     if (old_ms := before[dedup_id]) is None:
                         del copy[dedup_id]
@@ -64,9 +80,14 @@ class DedupIds:
     def forget(self, until_ms: int, count_max: int) -> None:
         """Forget the oldest ids, up to and including this time, and at most about `count_max` of them."""
         for number, shard in list(self.shards.items()):
-            for _ in range(min(len(shard), 1 + count_max // _SHARD_COUNT)):
-                if next(iter(shard.values())) > until_ms:
+            times_ms = shard.times_ms
+            oldest = shard.oldest
+            for _ in range(min(len(times_ms), 1 + count_max // _SHARD_COUNT)):
+                if not oldest:
+                    oldest += islice(times_ms, _OLDEST_COUNT)
+                    oldest.reverse()
+                if times_ms[oldest[-1]] > until_ms:
                     break
-                shard.popitem(last=False)
-            if not shard:
+                del times_ms[oldest.pop()]
+            if not times_ms:
                 del self.shards[number]

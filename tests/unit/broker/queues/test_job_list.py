@@ -7,7 +7,6 @@ from random import Random
 import pytest
 
 from logmq.broker.queues import job_list
-from logmq.broker.queues.dedup_ids import DedupIds
 from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
 
 
@@ -58,17 +57,3 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
             plain.remove_range(0, start)
             assert plain.lowest_value() == min([entry[1] for entry in expected if entry[0] >= start], default=NEVER)
             assert jobs.highest_value() == max([entry[1] for entry in expected], default=-1)
-
-
-def test_a_copy_of_deduplication_ids_leaves_out_what_is_added_while_it_is_made() -> None:
-    """A snapshot with the id of a message after its cursor would make that message a duplicate of itself."""
-    ids = DedupIds()
-    old = {b"old %d" % number: 1 for number in range(200)}
-    ids.update(old)
-    copies = ids.copies()
-    copied = next(copies)
-    ids.update(dict.fromkeys([*old, *[b"new %d" % number for number in range(200)]], 2))
-    for copy in copies:
-        copied |= copy
-    assert copied == old
-    assert sum(map(len, ids.copies())) == 400

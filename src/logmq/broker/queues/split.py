@@ -188,7 +188,7 @@ class Split:
             return _CUT_OFF
         except MalformedRecord as error:
             return str(error)
-        if position != end or end != self.positions[number + 1]:
+        if position != end or end > len(body) or end != self.positions[number + 1]:
             return "a record does not match its declared length"
         if header.base_offset + delta != self.offsets[number]:
             return _OUT_OF_ORDER

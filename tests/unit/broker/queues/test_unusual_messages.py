@@ -83,6 +83,15 @@ async def test_records_before_one_that_is_cut_off_are_handed_out(rig: Rig) -> No
 
 
 @on_one_broker
+async def test_a_record_that_is_cut_off_in_its_last_header_becomes_a_dead_letter(rig: Rig) -> None:
+    """All the lengths in it agree with each other, but the batch ends too early."""
+    await rig.create()
+    await produce(rig, batch(record(0), record(1, headers=(("name", b"value"),))[:-2]))
+    assert [job.id.offset for job in await rig.take(9)] == [0]
+    assert await rig.counts() == (0, 0, 1, 1)
+
+
+@on_one_broker
 async def test_a_batch_that_cannot_be_decompressed_becomes_one_dead_letter(rig: Rig) -> None:
     """Its reason names all the offsets."""
     await rig.create()

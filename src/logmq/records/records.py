@@ -54,10 +54,14 @@ def decode(data: bytes, size_max: int) -> Iterator[BatchRecord]:
     Raises: MalformedRecord, CannotDecompress.
     """
     header = header_at(data, 0)
-    body = decompress(header.compression, data[HEADER_SIZE : header.size], size_max)
+    yield from decode_body(header, decompress(header.compression, data[HEADER_SIZE : header.size], size_max))
+
+
+def decode_body(header: BatchHeader, body: bytes) -> Iterator[BatchRecord]:
+    """The records in the uncompressed body of a batch. Raises: MalformedRecord."""
     position = 0
     for _ in range(header.record_count):
-        record, position = _decode_record(body, position, header)
+        record, position = decode_record(body, position, header)
         yield record
 
 
@@ -78,14 +82,15 @@ def record_at(data: bytes, offset: int, size_max: int) -> BatchRecord | None:
             if size < RECORD_SIZE_MIN - 1:
                 raise MalformedRecord("a record is cut off")
             if number >= nearest and varint_at(body, varint_at(body, start + 1)[1])[0] == delta_sought:
-                return _decode_record(body, position, header)[0]
+                return decode_record(body, position, header)[0]
             position = start + size
     except IndexError:
         raise MalformedRecord("a record is cut off") from None
     return None
 
 
-def _decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[BatchRecord, int]:
+def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[BatchRecord, int]:
+    """The record at `position` of an uncompressed body, and the position after it. Raises: MalformedRecord."""
     try:
         size, position = varint_at(body, position)
         end = position + size

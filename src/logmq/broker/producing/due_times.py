@@ -19,9 +19,9 @@ from logmq.limits import (
 from logmq.model import Octets
 from logmq.records import batches
 from logmq.records.batches import BatchHeader, Compression
-from logmq.records.compression import ExpandsTooMuch, compress, with_codec
+from logmq.records.compression import ExpandsTooMuch, compress
 from logmq.records.job_headers import may_have_job_headers, with_due_time
-from logmq.records.records import check_count, decode, encode_fields
+from logmq.records.records import check_count, decode_body, encode_fields
 
 _END_SIZE = 4096
 """How much of a large batch is searched in any case. Headers come last in a record."""
@@ -67,11 +67,10 @@ def _body_with_job_headers(header: BatchHeader, batch: Octets, allowance: Allowa
 
 def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
     """The batch with due times; None if it has no delays."""
-    batch = with_codec(header, Compression.NONE, body)
-    if all(with_due_time(record.headers, now_ms) is record.headers for record in decode(batch, len(body))):
+    if all(with_due_time(record.headers, now_ms) is record.headers for record in decode_body(header, body)):
         return None
 
-    remaining = decode(batch, len(body))
+    remaining = decode_body(header, body)
     pieces = []
     for first in range(0, header.record_count, _STEP_COUNT):
         records = list(islice(remaining, _STEP_COUNT))

@@ -15,7 +15,15 @@ from msgspec import Struct
 
 from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, RECORD_SIZE_MIN, BatchHeader
 from logmq.records.compression import decompress
-from logmq.records.records import MalformedRecord, batch_of, headers_at, record_positions, varint_at
+from logmq.records.records import (
+    BatchRecord,
+    MalformedRecord,
+    batch_of,
+    decode_record,
+    headers_at,
+    record_positions,
+    varint_at,
+)
 
 _CUT_OFF = "a record is cut off"
 _OUT_OF_ORDER = "the offsets of its records are out of order"
@@ -119,6 +127,19 @@ class Split:
             attributes=header.attributes & LOG_APPEND_TIME,
         )
         return Part(batch, offsets, malformed)
+
+    def record(self, number: int) -> BatchRecord:
+        """Decode the record at `offsets[number]`, which checks it too. Raises: MalformedRecord, if `part` omits it."""
+        try:
+            record, _ = decode_record(self.body, self.positions[number], self.header)
+        except (MalformedRecord, IndexError):
+            raise MalformedRecord(self._fault(number)) from None
+
+        has_sound_time = not self.header.attributes & LOG_APPEND_TIME and abs(record.timestamp_ms) < _TIME_END
+        is_plainly_sound = has_sound_time and record.offset == self.offsets[number]
+        if not is_plainly_sound and (fault := self._fault(number)):
+            raise MalformedRecord(fault)
+        return record
 
     def is_sound(self) -> bool:
         """Whether all records that the header counts can be decoded, and nothing follows them."""

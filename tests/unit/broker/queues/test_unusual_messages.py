@@ -12,7 +12,7 @@ from logmq.broker.producing.batches import append_of
 from logmq.broker.queues import scanning
 from logmq.broker.queues.split import Split
 from logmq.model import TopicPartition
-from logmq.records.batches import Compression, header_at
+from logmq.records.batches import LOG_APPEND_TIME, Compression, header_at
 from logmq.records.compression import compress
 from logmq.records.records import MalformedRecord, batch_of, decode, encode_fields
 from logmq.wire.jobs import JobState, Outcome
@@ -149,3 +149,25 @@ def test_exactly_the_records_that_can_be_decoded_are_handed_out() -> None:
         assert [one.offset for one in (decode(part.batch, 0) if part.batch else ())] == part.offsets
         with suppress(MalformedRecord):
             assert [one.offset for one in decode(stored, 0)] != offsets or not part.malformed
+
+
+@pytest.mark.parametrize("attributes", [0, LOG_APPEND_TIME])
+def test_single_records_are_checked_like_those_of_a_part(attributes: int) -> None:
+    """For random changes to a batch, both find the same records and the same faults."""
+    random = Random(1)
+    body = record(0) + record(1, None, headers=(("a", b"b"),)) + record(2, b"v" * 70, delta_ms=9999)
+    body += record(3, delta_ms=(1 << 63) - 1)
+    for _ in range(1500):
+        changed = bytearray(body)
+        changed[random.randrange(45)] = random.choice([0, 1, 2, 3, 0x7F, 0x80, 0xFF, random.randrange(256)])
+        header = header_at(batch(bytes(changed), b"", b"", b""), 0)._replace(attributes=attributes)
+        split = Split(header, bytes(changed))
+
+        records, malformed = [], {}
+        for number in range(4):
+            try:
+                records.append(split.record(number))
+            except MalformedRecord as error:
+                malformed[number] = str(error)
+        part = split.part([0, 1, 2, 3])
+        assert (records, malformed) == (list(decode(part.batch, 0)) if part.batch else [], part.malformed)

@@ -25,7 +25,7 @@ from logmq.records.job_headers import (
     read_job_headers,
     trailing_priorities,
 )
-from logmq.records.records import BatchRecord, MalformedRecord, decode
+from logmq.records.records import BatchRecord, MalformedRecord
 
 _INLINE_COUNT_MAX = 500
 """Records that are decoded on the event loop, in some 5 ms."""
@@ -245,14 +245,11 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
 
 
 def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
-    offsets = split.offsets[bisect_left(split.offsets, first) : bisect_left(split.offsets, stop)]
-    for start in range(0, len(offsets), _STEP_COUNT):
-        part = split.part(list(offsets[start : start + _STEP_COUNT]))
-        batch = part.batch
-        malformed = part.malformed
-        messages = list(map(_message, decode(batch, len(batch)))) if batch else []
-        messages += [Message(offset, -1, None, error=reason_for(error)) for offset, error in malformed.items()]
-        yield from sorted(messages) if malformed else messages
+    for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
+        try:
+            yield _message(split.record(number))
+        except MalformedRecord as error:
+            yield Message(split.offsets[number], -1, None, error=reason_for(error))
 
 
 def _message(record: BatchRecord) -> Message:

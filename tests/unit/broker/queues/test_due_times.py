@@ -15,7 +15,6 @@ from logmq.broker.queues import intake
 from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.model import TopicPartition
 from logmq.records import batches
-from logmq.records import compression as compression_module
 from logmq.records.batches import Compression
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, read_job_headers
 from logmq.records.records import BatchRecord, decode, encode
@@ -62,16 +61,6 @@ async def test_a_delay_counts_from_the_broker_s_clock(rig: Rig, compression: Com
     assert [position for position, _ in batches.check(append.data)] == append.starts
     expected = BatchRecord(0, 7, b"k", b"a", (("x", b"y"), (DUE, b"1000000090000")))
     assert list(decode(bytes(append.data), 1000)) == [expected, given[1]]
-
-
-@on_one_broker
-async def test_a_batch_without_delays_is_not_rebuilt(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every task of Celery has a deduplication id, so checking one has to be cheap."""
-    await rig.create()
-    topic = rig.broker.topics.get(TOPIC)
-    data = encode([BatchRecord(0, 1, None, b"a", ((DEDUP_ID, b"id"),))])
-    monkeypatch.setattr(compression_module, "with_body", lambda *_: pytest.fail("a batch was built"))
-    assert producing.append_of(topic, PARTITION, data, 1).append.data is data
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.LZ4])

@@ -13,7 +13,8 @@ A job *leads* if it was running when an earlier job joined its chain, such as a 
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right, insort
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Container
 
 from logmq.broker.queues.job_list import NEVER, JobList
@@ -21,6 +22,41 @@ from logmq.broker.queues.state import Range
 
 _BLOCK_COUNT = 512
 _IN_TURN = 1 << 63
+_LOW_BITS = (1 << 64) - 1
+
+
+class _Block:
+    """Links in ascending order, as the upper and lower 64 bits of each.
+
+    In a list, a million links would add 50 ms to a garbage collection, and take 0.1 s to free.
+    """
+
+    __slots__ = ("highs", "lows")
+
+    def __init__(self) -> None:
+        self.highs = array("Q")
+        self.lows = array("Q")
+
+    def index(self, link: int) -> int:
+        """How many links are lower."""
+        start = bisect_left(self.highs, link >> 64)
+        return bisect_left(self.lows, link & _LOW_BITS, start, bisect_right(self.highs, link >> 64, start))
+
+    def insert(self, link: int) -> None:
+        index = self.index(link)
+        self.highs.insert(index, link >> 64)
+        self.lows.insert(index, link & _LOW_BITS)
+
+    def remove(self, link: int) -> None:
+        index = self.index(link)
+        del self.highs[index], self.lows[index]
+
+    def split_off(self, index: int) -> _Block:
+        """Move the links from `index` on into a new block."""
+        rest = _Block()
+        rest.highs, self.highs = self.highs[index:], self.highs[:index]
+        rest.lows, self.lows = self.lows[index:], self.lows[:index]
+        return rest
 
 
 class KeyOrder:
@@ -35,7 +71,7 @@ class KeyOrder:
         """Whether the running jobs among those are in their chains nevertheless."""
         self._hashes = JobList()
         """For each job, the hash of its key, and 1 as its attempts if it leads."""
-        self._blocks: list[list[int]] = [[]]
+        self._blocks = [_Block()]
         """The links in ascending order. Only the first block may be empty."""
         self._firsts = [0]
         """For each block, a number that is above the links of the previous block and not above its own."""
@@ -75,31 +111,26 @@ class KeyOrder:
         hashed = self._remove(offset)
         return None if hashed is None else self._first(hashed)
 
-    def dissolve(self) -> list[list[int]]:
-        """End all chains. Returns the blocks, which take a while to free."""
-        blocks, self._blocks, self._firsts, self._hashes = self._blocks, [[]], [0], JobList()
-        return blocks
-
     def _first(self, hashed: int) -> int | None:
-        lowest = hashed << 64
-        number = bisect_right(self._firsts, lowest) - 1
+        number = bisect_right(self._firsts, hashed << 64) - 1
         block = self._blocks[number]
-        if (index := bisect_left(block, lowest)) == len(block):
+        if (index := bisect_left(block.highs, hashed)) == len(block.highs):
             if number + 1 == len(self._blocks):
                 return None
             block = self._blocks[number + 1]
             index = 0
-        return block[index] & NEVER if block[index] >> 64 == hashed else None
+        return block.lows[index] & NEVER if block.highs[index] == hashed else None
 
     def _insert(self, offset: int, hashed: int, *, leads: bool) -> None:
         self._hashes.put(offset, hashed, leads)
         link = hashed << 64 | (offset if leads else _IN_TURN | offset)
         number = bisect_right(self._firsts, link) - 1
         block = self._blocks[number]
-        insort(block, link)
-        if len(block) >= 2 * _BLOCK_COUNT:
-            self._blocks[number : number + 1] = block[:_BLOCK_COUNT], block[_BLOCK_COUNT:]
-            self._firsts.insert(number + 1, block[_BLOCK_COUNT])
+        block.insert(link)
+        if len(block.highs) >= 2 * _BLOCK_COUNT:
+            rest = block.split_off(_BLOCK_COUNT)
+            self._blocks.insert(number + 1, rest)
+            self._firsts.insert(number + 1, rest.highs[0] << 64 | rest.lows[0])
 
     def _remove(self, offset: int) -> int | None:
         """Returns the hash of the job's key; None if it is in no chain."""
@@ -109,7 +140,7 @@ class KeyOrder:
         link = hashed << 64 | (offset if leads else _IN_TURN | offset)
         number = bisect_right(self._firsts, link) - 1
         block = self._blocks[number]
-        del block[bisect_left(block, link)]
-        if number and not block:
+        block.remove(link)
+        if number and not block.highs:
             del self._blocks[number], self._firsts[number]
         return hashed

@@ -174,7 +174,7 @@ class Queue:
         of reference cycles, and the garbage collector may not look at an old one for days.
         """
         self.closed = error
-        self._drop_chains()
+        self.order = None
         _free_in_turns(list(self.state.dedup_ids.shards.values()))
         for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
             memory.clear()
@@ -547,13 +547,9 @@ class Queue:
 
     def forget_order(self) -> None:
         """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
-        self._drop_chains()
+        self.order = None
         self.note_due(0)
         self.wake()
-
-    def _drop_chains(self) -> None:
-        _free_in_turns([block for order in (self.order or {}).values() for block in order.dissolve()])
-        self.order = None
 
     # -- acknowledgements --------------------------------------------------------------------------------------------
 

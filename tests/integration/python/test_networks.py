@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import select
+import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.integration.python.direct_calls import ctrl_c, handovers, signalled, values, warmed_up  # noqa: F401
 from tests.integration.python.logs import opened
 from tests.integration.python.network import Network
@@ -214,3 +217,48 @@ def test_a_client_with_a_subscription_recovers_from_an_outage_despite_slow_answe
                 topic.send(b"after")
             assert next(subscription).value == b"after"
             broker.delay(0)
+
+
+# -- little bandwidth --------------------------------------------------------------------------------------------------
+
+
+class NarrowNetwork(TcpProxy):
+    """Passes on 10 kB of an answer for each second of the clock, which it moves."""
+
+    def __init__(self, target: str, clock: Clock) -> None:
+        super().__init__(target)
+        self._clock = clock
+
+    def _pass_on(self, pair: tuple[socket.socket, socket.socket]) -> None:
+        client, server = pair
+        while data := (source := select.select(pair, [], [])[0][0]).recv(10_000):
+            if source is client:
+                server.sendall(data)
+                continue
+            client.sendall(data)
+            if len(data) == 10_000:
+                time.sleep(0.02)  # the client's timers run in real time
+                self._clock.moved_s += 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", ["work", "jobs", "read"])
+def test_an_answer_may_take_longer_than_the_timeout_while_it_keeps_arriving(
+    broker: logmq.Broker, name: str, clock: Clock, call: str
+) -> None:
+    """A worker that gave up and asked again would never get the job, and would keep it from the others."""
+    sent = [b"small", bytes(900_000)]
+    filled(broker, name, *sent)
+    received = []
+    with NarrowNetwork(broker.address, clock) as network, logmq.Client(network.address) as log:
+        topic = log.topic(name)
+        if call == "work":
+            topic.work(lambda job: received.append(job.value), "g", timeout=0.1)
+        elif call == "jobs":
+            for job in topic.jobs("g", timeout=0):
+                received.append(job.value)
+                job.done()
+        else:
+            received = [record.value for record in topic.read()]
+    assert received == sent
+    assert clock.moved_s <= 90, "a part of the message was transferred twice"

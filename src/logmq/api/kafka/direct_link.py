@@ -182,6 +182,7 @@ class DirectLink:
             if not chunk:
                 raise ConnectionResetError("the broker closed it")
             received += chunk
+            wait.since_s = monotonic()
             if len(received) >= RESPONSE_HEAD.size:
                 size, answered = RESPONSE_HEAD.unpack_from(received)
                 end = SIZE_SIZE + size

@@ -172,6 +172,7 @@ class KafkaLink(asyncio.Protocol):
                 self._end(self._unexpected(bytes(received)))
                 return
             if len(received) < SIZE_SIZE + size:
+                self._restart_waits()
                 return
             self.has_answered = True
             receiver = self.deliveries
@@ -181,6 +182,12 @@ class KafkaLink(asyncio.Protocol):
             if receiver is not None and not receiver.done():
                 receiver.set_result(bytes(memoryview(received)[RESPONSE_HEAD.size : SIZE_SIZE + size]))
             del received[: SIZE_SIZE + size]
+
+    def _restart_waits(self) -> None:
+        """A part of a response has arrived. On a slow network, the whole may take longer than any timeout."""
+        now_s = monotonic()
+        for _, wait in self._waiting:
+            wait.since_s = now_s
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the loop, once."""

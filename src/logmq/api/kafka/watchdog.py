@@ -30,6 +30,7 @@ class Wait(Struct, eq=False):
 
     address: Address
     since_s: float
+    """When it began, or when the last part of an incomplete response arrived."""
     timeout_s: float
     give_up: Callable[[str], None]
     partition: tuple[str, int] | None = None

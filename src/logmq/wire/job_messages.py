@@ -24,6 +24,7 @@ a lower one, no job beyond it follows. Requests may overlap. The first response 
 `take.id` on, so a worker that loses its connection knows which ids it has missed.
 
 A delivery without jobs ends the stream, as does any error. That happens if no request comes for `take.wait_ms`.
+A worker that does not follow a delivery with a request within `receipt_ms` gets no more jobs until it does.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     limit: int = 0
     is_urgent: bool = False
     """These two are for StreamJobs without `take`. Acknowledgements that are not urgent may wait to share a commit."""
+    receipt_ms: int = 0
+    """For StreamJobs with `take`: how soon a request follows each delivery that leaves credit. 0 promises nothing."""
 
 
 class JobsResponse(Struct, array_like=True):

@@ -74,6 +74,23 @@ def test_heartbeats_keep_an_idle_stream_open(broker: Broker, name: str, monkeypa
         assert started.wait(60)
 
 
+def test_a_worker_with_a_long_job_gets_the_next_one_without_a_heartbeat(
+    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It confirms the delivery by itself, as no outcome follows it in time."""
+    monkeypatch.setattr(stream, "HEARTBEAT_S", 3600)
+    topic, queue = filled(broker, name, lock_time=3600)
+    gate = Gate()
+    with working(topic, gate, concurrency=3):
+        until(lambda: waits(queue))
+        topic.send(b"long")
+        until(lambda: gate.started)
+        assert not gate.open.wait(0.2)  # the receipt is due
+        topic.send(b"next")
+        until(lambda: len(gate.started) == 2)
+        gate.open.set()
+
+
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_a_worker_polls_a_broker_without_streams(
     broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch, concurrency: int

@@ -25,6 +25,8 @@ from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsResponse
 
 HEARTBEAT_S = 5.0
 """How often a request is sent in any case. Either side gives the stream up if the other one falls silent."""
+_RECEIPT_S = 0.05
+"""How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 
 
 class StreamOwner(Protocol):
@@ -78,6 +80,9 @@ class JobStream:
         self._next_id = randbits(62) + 1
         self._has_started = False
         self._is_update_due = False
+        self._owes_receipt = False
+        """Whether jobs have arrived since the last request."""
+        self._receipt_timer: asyncio.TimerHandle | None = None
         self._gathering = Tasks()
         self._last: JobsResponse | None = None
         """Why it ends, once it does. It sends nothing more then."""
@@ -95,7 +100,9 @@ class JobStream:
         self._link.deliveries = _Receiver(self._on_delivery, self._on_loss)
         stop.add_done_callback(self._stop)
         try:
-            self._send(self._state.begin([], replace(take, id=self._next_id), limit=self._limit))
+            start = self._state.begin([], replace(take, id=self._next_id), limit=self._limit)
+            start.request = replace(start.request, receipt_ms=round(2000 * _RECEIPT_S))
+            self._send(start)
             while not (await asyncio.wait([self._ended], timeout=HEARTBEAT_S))[0]:
                 self._update(is_needed=True)
         except BaseException:
@@ -104,6 +111,8 @@ class JobStream:
         finally:
             stop.remove_done_callback(self._stop)
             self._link.deliveries = None
+            if self._receipt_timer is not None:
+                self._receipt_timer.cancel()
         if isinstance(outcome := self._ended.result(), LogMQError):
             raise outcome
         return outcome
@@ -148,7 +157,14 @@ class JobStream:
             self._limit = min(limit, self._limit) if is_due else limit  # more jobs may come only after the last outcome
             self._send(self._state.begin(holds, None, limit=self._limit))
 
+    def _send_receipt(self) -> None:
+        """Quick jobs need none, since their outcomes have been sent by now."""
+        self._receipt_timer = None
+        if self._owes_receipt:
+            self._update(is_needed=True)
+
     def _send(self, exchange: Exchange) -> None:
+        self._owes_receipt = False
         self._unanswered.append(exchange)
         try:
             self._link.post(STREAM_JOBS, 0, encoded(exchange.request), self._timeout_s, None, self._answers)
@@ -197,6 +213,9 @@ class JobStream:
         self._next_id += 1
         for taken in response.taken:
             self._received_count += len(taken.offsets)
+        if response.taken and self._received_count < self._limit:
+            self._owes_receipt = True
+            self._receipt_timer = self._receipt_timer or self._loop.call_later(_RECEIPT_S, self._send_receipt)
 
     def _decoded(self, data: bytes) -> JobsResponse | None:
         """None if the stream has ended, or ends because the data are not a response."""

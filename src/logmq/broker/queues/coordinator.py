@@ -499,6 +499,8 @@ class QueueCoordinator:
         queues = [self.find(group, topic) for topic in demand.request.topics]
         for served in queues:
             served.queue.take_count += 1
+            if not demand.credit:
+                served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
         try:
             await demand.wait(queues)
         except asyncio.CancelledError:

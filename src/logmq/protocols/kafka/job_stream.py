@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import compress
+from math import inf
 from operator import not_
 from typing import Any
 
@@ -77,6 +78,9 @@ class JobStream(Demand):
         self._sent_count = 0
         self._unanswered: deque[Update] = deque()
         self._heard_s = self._loop.time()
+        self._receipt_s = start.receipt_ms / 1000 or inf
+        self._receipt_due_s = inf
+        """When the worker has to confirm the deliveries since its last request."""
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
@@ -105,9 +109,9 @@ class JobStream(Demand):
     # -- deliveries --------------------------------------------------------------------------------------------------
 
     def may_receive(self) -> bool:
-        """Whether the connection takes more, and the user has the rights and no quota to wait for."""
+        """Whether the worker and its connection take more, and the user has the rights and no quota to wait for."""
         session = self._context.session
-        if session.rates.fetch is not None or not self._context.outlet.is_ready():
+        if session.rates.fetch is not None or not self._context.outlet.is_ready() or self._is_unresponsive():
             return False
         if session.access.limited:
             try:
@@ -115,6 +119,10 @@ class JobStream(Demand):
             except NotAuthorized:
                 return False
         return True
+
+    def _is_unresponsive(self) -> bool:
+        """It may be frozen, or run a job that holds the GIL. Further jobs should go to other workers."""
+        return self._loop.time() > self._receipt_due_s
 
     def receive(self, taken: Taken) -> None:
         """Send jobs to the worker."""
@@ -134,6 +142,8 @@ class JobStream(Demand):
             count += len(one.offsets)
         self._sent_count += count
         self.request_id += 1
+        if count and self._receipt_due_s == inf:
+            self._receipt_due_s = self._loop.time() + self._receipt_s
         self.set_credit(self.credit - count)
         if self._kept_locks is not None:
             self._kept_locks.taken(self.group, taken, self._keep_ms, self._context)
@@ -158,6 +168,8 @@ class JobStream(Demand):
         context = self._context
         if (bucket := context.session.rates.fetch) is not None:
             await bucket.paid()
+        if self._is_unresponsive():
+            self.set_credit(0)  # its next request restores it
         if not self.credit:
             return []
         taken = await self._take(replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0))
@@ -184,6 +196,7 @@ class JobStream(Demand):
     def update(self, frame: Frame, request: JobsRequest) -> Update:
         """Apply acknowledgements and a new limit. A higher one waits until the acknowledgements are durable."""
         self._heard_s = self._loop.time()
+        self._receipt_due_s = inf
         if request.limit == END_OF_STREAM:
             self.end()
         elif request.limit - self._sent_count < self.credit:

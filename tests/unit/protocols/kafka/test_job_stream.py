@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -36,8 +37,8 @@ class Worker:
         self.deliveries: list[JobsResponse] = []
         self.taken: list[Taken] = []
 
-    async def start(self, count: int, wait_ms: int = AN_HOUR_MS) -> Worker:
-        self.send(take=TakeRequest({"t": None}, "w", count, wait_ms, id=FIRST_ID))
+    async def start(self, count: int, wait_ms: int = AN_HOUR_MS, receipt_ms: int = 0) -> Worker:
+        self.send(take=TakeRequest({"t": None}, "w", count, wait_ms, id=FIRST_ID), receipt_ms=receipt_ms)
         await self.until(lambda: self.answers)
         await turns(10)  # until it stands at the end of the topic
         return self
@@ -202,6 +203,33 @@ async def test_a_silent_worker_loses_its_stream(staged: Stage) -> None:
     await send(staged, b"a")
     assert await worker.values(0) == []
     assert worker.deliveries == [JobsResponse()]
+
+
+async def test_a_worker_that_owes_a_receipt_gets_no_jobs_until_it_sends_one(staged: Stage) -> None:
+    """It may be frozen, so the jobs go to the other worker even when it is the first in line."""
+    frozen = await Worker(staged.session()).start(100, receipt_ms=1)
+    await send(staged, b"a")
+    await frozen.values(1)
+    await asyncio.sleep(0.002)
+    other = await Worker(staged.session()).start(2)
+    for value in (b"b", b"c", b"d"):
+        await send(staged, value)
+    assert (await other.values(2), await frozen.values(1)) == ([b"b", b"c"], [b"a"])
+
+    await frozen.ask(limit=100)
+    assert await frozen.values(2) == [b"a", b"d"]
+
+
+async def test_a_job_goes_to_the_next_worker_if_the_one_that_was_woken_loses_its_credit(staged: Stage) -> None:
+    """Jobs in key order are never handed over at their commit, so a worker is woken for each."""
+    await staged.broker.groups.settings.alter("g", {"queue.key.order": "true"})
+    frozen = await Worker(staged.session()).start(100, receipt_ms=1)
+    await send(staged, b"a")
+    await frozen.values(1)
+    await asyncio.sleep(0.002)
+    other = await Worker(staged.session()).start(1)
+    await send(staged, b"b")
+    assert await other.values(1) == [b"b"]
 
 
 async def test_a_worker_that_does_not_read_is_sent_nothing_more_and_delays_nobody(staged: Stage) -> None:

@@ -34,6 +34,8 @@ def update_imports(path: Path) -> None:
 @cache
 def _home(module: str, name: str) -> str | None:
     """The module that has a name today: the same as before, or else the nearest that defines it."""
+    if module in _definitions()[name]:  # Django's models cannot be imported outside a project
+        return module
     try:
         if hasattr(import_module(module), name):
             return module

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Iterator
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from tests.integration.python.network import Network
@@ -27,6 +29,12 @@ def network(broker: Broker) -> Iterator[Network]:
 
 def waits(queue: Any) -> bool:
     return bool(queue.info().workers)
+
+
+def stream_request_count(broker: Broker) -> float:
+    with urlopen(f"http://{broker.address}/metrics", timeout=30) as answer:
+        (count,) = re.findall(r'^logmq_requests_total{.*"StreamJobs".*} (.+)$', answer.read().decode(), re.MULTILINE)
+    return float(count)
 
 
 def test_a_delivery_that_is_lost_costs_no_attempt_and_no_lock_time(broker: Broker, network: Network, name: str) -> None:
@@ -89,6 +97,32 @@ def test_a_worker_with_a_long_job_gets_the_next_one_without_a_heartbeat(
         topic.send(b"next")
         until(lambda: len(gate.started) == 2)
         gate.open.set()
+
+
+def test_outcomes_that_arrive_while_a_request_is_under_way_share_the_next_one(
+    broker: Broker, network: Network, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a request for each, a worker with many threads would drain a backlog a third slower."""
+    monkeypatch.setattr(stream, "HEARTBEAT_S", 3600)
+    _, queue = filled(broker, name, *[b"job"] * 20, lock_time=3600)
+    started, ended, turns = [], threading.Semaphore(0), threading.Semaphore(0)
+
+    def handle(job: Any) -> None:
+        started.append(job)
+        assert turns.acquire(timeout=60)
+        ended.release()
+
+    with logmq.Client(network.address) as log, working(log.topic(name), handle, concurrency=20):
+        until(lambda: len(started) == 20)
+        before = stream_request_count(broker)
+        network.hold(name.encode(), 1)
+        for _ in range(20):
+            turns.release()
+            assert ended.acquire(timeout=60)
+            until(lambda: network.held_count and queue.info().running == 20)
+        network.deliver()
+        until(lambda: counts(queue) == (0, 0, 0, 0))
+        assert stream_request_count(broker) - before <= 5
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])

@@ -1,7 +1,8 @@
 """The worker's side of StreamJobs, which `wire/job_messages.py` describes.
 
 It tells the broker how many jobs the worker has room for, and puts those that arrive into the stock. While it runs, it
-also sends the worker's outcomes: those of one turn of the loop together, without waiting for earlier answers.
+also sends the worker's outcomes. Those that arrive while a request is under way share the next one, unless the program
+waits for one of them.
 """
 
 from __future__ import annotations
@@ -123,9 +124,13 @@ class JobStream:
         """Send the new outcomes and the worker's capacity, if they have changed by the end of this turn."""
         if self._is_update_due:
             return
-        if len(self._state.pending) == self._sent_count:
-            if self._received_count + self._capacity() == self._limit:
+        pending = self._state.pending
+        limit = self._received_count + self._capacity()
+        if len(pending) == self._sent_count:
+            if limit == self._limit:
                 return
+        elif self._unanswered and limit >= self._limit and not pending[-1].is_awaited:
+            return  # they are sent together after the last answer
         elif (gather := self._worker.gather) is not None:
             self._is_update_due = True
             self._gathering.start(self._update_after(gather))
@@ -229,6 +234,8 @@ class JobStream:
         if self._last is not None and not self._unanswered:
             self._finish(self._last)
         self._worker.advance()
+        if len(self._state.pending) > self._sent_count:
+            self.update_soon()
 
     # -- the end -----------------------------------------------------------------------------------------------------
 

@@ -266,7 +266,7 @@ def text(bench: Bench, scheme: str, client_count: int) -> Figures:
 
 def workers(bench: Bench, kind: type[LogMQJobs | RedisJobs]) -> Figures:
     contender = kind()
-    contender.job_count = 1000 * max(2, bench.count // 50)
+    contender.job_count = 1000 * max(2, bench.count // 12)
     with bench.run.temporary() as directory, contender.start(directory) as server:
         contender.fill(server)
         return {"per_s": jobs_per_second(contender, server, CLIENT_COUNT)}

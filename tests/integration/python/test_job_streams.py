@@ -115,7 +115,7 @@ def test_outcomes_that_arrive_while_a_request_is_under_way_share_the_next_one(
     with logmq.Client(network.address) as log, working(log.topic(name), handle, concurrency=20):
         until(lambda: len(started) == 20)
         before = stream_request_count(broker)
-        network.hold(name.encode(), 1)
+        network.hold(STREAM_JOBS.to_bytes(2) + bytes(2), 1)  # its key and version
         for _ in range(20):
             turns.release()
             assert ended.acquire(timeout=60)

@@ -68,9 +68,11 @@ class _Aborts(list[AbortEntry]):
         after `offset`. Entry `number` itself must be such a one."""
         size = 1
         while not number % (larger := size * _BLOCK_FACTOR) and number + larger <= count:
-            if (number, larger) not in self._lowest:
-                self._lowest[number, larger] = min(map(attrgetter("first_offset"), self[number : number + larger]))
-            if self._lowest[number, larger] < offset:
+            lowest = self._lowest.get((number, larger))  # only once, as the committing thread may clear them
+            if lowest is None:
+                lowest = min(map(attrgetter("first_offset"), self[number : number + larger]))
+                self._lowest[number, larger] = lowest
+            if lowest < offset:
                 break
             size = larger
         return size

@@ -382,8 +382,13 @@ class Directory:
 
     def sizes(self) -> dict[str, int]:
         """All regular files with their sizes."""
+        sizes = {}
         with os.scandir(self._fd) as entries:
-            return {entry.name: entry.stat().st_size for entry in entries if entry.is_file()}
+            for entry in entries:
+                with suppress(FileNotFoundError):  # another thread has just removed it
+                    if entry.is_file():
+                        sizes[entry.name] = entry.stat().st_size
+        return sizes
 
     def free_size(self) -> int:
         """Bytes available to this user (man 3 statvfs)."""

@@ -119,7 +119,8 @@ class Index:
         self._opened = opened
         self.log_id = log_id
         self._parts: tuple[int, list[IndexEntry]] = (stored_count, [])
-        self.hint = 0  # the entry at which the last reader ended, where the next one usually continues
+        self.hint = 0
+        """The entry at which the last reader ended. Any thread may change it, so it is only a guess to be verified."""
         self.name = name
         self.base_offset = base_offset
         self.is_first = False
@@ -182,9 +183,10 @@ class Index:
 
     def find(self, offset: int) -> int:
         """The number of the first entry beyond `offset`."""
-        around = self.slice(self.hint, self.hint + 2)
+        hint = self.hint  # only once, as other readers change it
+        around = self.slice(hint, hint + 2)
         if len(around) == 2 and around[0].offset <= offset < around[1].offset:
-            return self.hint + 1
+            return hint + 1
         return self._bisect(offset, 0)
 
     def find_timestamp(self, timestamp_ms: int) -> int:
@@ -216,13 +218,19 @@ class Index:
         """Forget all but the first `count` entries (the file keeps them until the next `write`)."""
         stored_count, recent = self._parts
         self._parts = (min(stored_count, count), recent[: max(0, count - stored_count)])
-        self.hint = 0
 
     def cut_beyond(self, position: int) -> None:
         """Forget all entries beyond `position`, none of which is in the file yet."""
         stored_count, recent = self._parts
         self._parts = (stored_count, [entry for entry in recent if entry.position <= position])
-        self.hint = 0
+
+    def empty_copy(self) -> Index:
+        """An index without entries for the same segment, in which others can be prepared for `replace_with`."""
+        return Index(self._opened, self.name, self.base_offset, 0, self.log_id)
+
+    def replace_with(self, other: Index) -> None:
+        """Take over the entries of an `empty_copy` in one step. The file follows with `write`."""
+        self._parts = other._parts
 
     def write(self, count: int) -> None:
         """Write the first `count` entries to the file and sync it. Safe while another thread appends.

@@ -376,7 +376,8 @@ class Journal:
     def release(self, checkpoint_commit: int) -> None:
         """Free the files whose commits are all covered by a durable checkpoint."""
         while self.retired and self.retired[0].last_commit <= checkpoint_commit:
-            self.free.append(self.retired.pop(0))
+            self.free.append(self.retired[0])  # first, so that it is always in one of the lists; see `roll`
+            del self.retired[0]
 
     def mark_for_erasure(self) -> None:
         """Note that records have been deleted, which any file with commits may have. For the committing thread."""

@@ -374,7 +374,8 @@ class LocalMaintenance:
             end_offset = log.tail.offset if last else log.segments[number + 1].base_offset
             if is_damaged(segment, end_offset):
                 size = log.tail.position if last else segment.file.size()
-                repair_index(segment, log.codec, IndexEntry(end_offset, size, log.last_append_ms, 0))
+                with log.replacements.made():  # entries may get other numbers
+                    repair_index(segment, log.codec, IndexEntry(end_offset, size, log.last_append_ms, 0))
                 log.dirty.setdefault(segment, segment.file)
 
     # -- producers ---------------------------------------------------------------------------------------------------

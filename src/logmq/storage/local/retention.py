@@ -244,6 +244,8 @@ def first_kept_offset(log: PartitionLog, now_ms: int) -> int:
     The last segment always stays, whatever its size. Raises: IndexDamaged, OSError.
     """
     settings = log.spec.settings
+    if not settings.has_retention:  # the event loop may have changed them since the caller looked
+        return log.log_start_offset
     excess = -1  # without a limit, not even an empty segment is too much
     if settings.retention_bytes is not None:
         excess = log.size() - settings.retention_bytes

@@ -15,6 +15,7 @@ import asyncio
 import errno
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from logmq.clock import Clock
@@ -287,24 +288,33 @@ class LocalStore:
 
     async def _read_in_thread(self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
         """What a log's files say, read in a work thread. Raises: what `read` raises; Unavailable, for an OSError."""
-        log = self._find(partition)
-
-        def consult() -> T:
-            return log.replacements.read(lambda: read(self._logs.get(partition, log)))  # a conversion replaces it
-
+        consult = partial(self._read_current, partition, read)
         try:
             return await self._loop.run_in_executor(self._executor, consult)
-        except FileNotFoundError:  # a segment was deleted in the meantime
-            log = self._find(partition)
+        except FileNotFoundError:
+            pass  # a segment was deleted in the meantime
         except IndexDamaged as error:
             _log.warning("repairing an index", extra={"partition": str(partition), "reason": str(error)})
-            await self._maintenance.repair(log)
+            await self._maintenance.repair(self._find(partition))
         except OSError as error:
             raise _unreadable(partition, error) from error
         try:
             return await self._loop.run_in_executor(self._executor, consult)
         except OSError as error:
             raise _unreadable(partition, error) from error
+
+    def _read_current(self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
+        """Read again if the log was converted or dropped meanwhile, as another one may have the names of its files."""
+        while True:
+            log = self._find(partition)
+            try:
+                found = log.replacements.read(partial(read, log))
+            except Exception:
+                if self._logs.get(partition) is log:
+                    raise
+            else:
+                if self._logs.get(partition) is log:
+                    return found
 
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False

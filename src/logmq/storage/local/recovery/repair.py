@@ -25,8 +25,8 @@ def repair_index(segment: Segment, codec: Codec, end: IndexEntry) -> int:
     Durability: none before the next `Index.write`. Raises: OSError.
     """
     entries = [entry for entry in segment.index.salvage() if entry is None or entry.position <= end.position]
-    segment.index.cut(0)
-    tail = Tail(segment.index, segment.origin())
+    repaired = segment.index.empty_copy()  # other threads must never see half an index
+    tail = Tail(repaired, segment.origin())
     scanned = 0
     trusted = True  # whether `tail` is where the next entry's checksum begins
     for entry in entries:
@@ -37,12 +37,13 @@ def repair_index(segment: Segment, codec: Codec, end: IndexEntry) -> int:
             scanned += entry.position - tail.position
             scan(segment.file, codec, tail, entry)
         else:
-            segment.index.append(entry)
-            tail = Tail(segment.index, entry)
+            repaired.append(entry)
+            tail = Tail(repaired, entry)
         trusted = True
     if tail.position < end.position:
         scanned += end.position - tail.position
         scan(segment.file, codec, tail, end)
+    segment.index.replace_with(repaired)
     return scanned
 
 

@@ -617,7 +617,7 @@ class UnknownProducer(ProducerError):
 
 
 class Unavailable(LogMQError):
-    """The broker could not complete the write; whether it survives is unknown."""
+    """The broker could not complete the request. If that was a write, it is unknown whether it survives."""
 
 
 class Damaged(LogMQError):

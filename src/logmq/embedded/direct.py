@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from logmq.arguments import check_settings, checked
 from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.reading import from_earliest, read
+from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.reading import from_earliest
 from logmq.broker.consuming.records import NO_TIME, page_of
 from logmq.broker.topics import DEFAULT
 from logmq.errors import TopicExists

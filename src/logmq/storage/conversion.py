@@ -32,6 +32,7 @@ from logmq.records.batches import LOG_APPEND_TIME
 from logmq.records.records import batch_of, encode_values
 from logmq.storage.calls import PendingCall, all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appending, Chunk, LogSpec, LogStore, specs_of
+from logmq.storage.read_checks import check_next_frames
 
 NO_TIME = -1
 
@@ -187,6 +188,7 @@ async def _copy_log(store: LogStore, copy: CopySpec) -> int:
             chunk = await store.read(copy.original, offset, _READ_SIZE)
         except OffsetOutOfRange as error:
             chunk = Chunk(error.log_start_offset, error.log_start_offset, b"")
+        check_next_frames(copy.original, offset, chunk, store.bounds(copy.original).log_start_offset)
         if chunk.data:
             last_ms = store.statistics(copy.original).last_append_ms or 0
             encode = partial(_as_batches, copy.partition, chunk, offset, last_ms)

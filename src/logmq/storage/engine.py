@@ -285,6 +285,7 @@ class RecordStore(Protocol):
             OffsetOutOfRange: `offset` lies before the log start offset.
             Damaged: the record there no longer matches its checksum.
             UnknownTopic, UnknownPartition: no such partition here.
+            Unavailable: the read has failed, which says nothing about the records.
         """
         ...
 

@@ -16,7 +16,7 @@ import logmq
 from logmq.api.reading import key_watches
 from logmq.api.reading.key_watches import KeyWait
 from logmq.broker.consuming import key_feeds, key_watcher
-from logmq.broker.consuming.reading import read
+from logmq.broker.consuming.chunks import read
 from logmq.clock import monotonic
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker

@@ -1,5 +1,6 @@
 """The read path: extracts records from chunks, for all protocols.
 
+    chunks.py       reads a chunk, and checks that no record was skipped
     records.py      the records of a chunk, with all that they have, as over HTTP and in live streams
     values.py       their values alone, as in the text protocol
     searching.py    those that contain a text

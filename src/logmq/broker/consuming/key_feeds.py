@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.keys import is_small, keys_of
 from logmq.broker.consuming.newest import Newest
-from logmq.broker.consuming.reading import read
 from logmq.broker.topic_logs import TopicLogs
 from logmq.broker.waiting import KeyedWaiters
 from logmq.errors import LogMQError, UnknownTopic, UnreadableBatch

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import asyncio
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.keys import keys_of
-from logmq.broker.consuming.reading import read
 from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import Damaged, OffsetOutOfRange, UnreadableBatch

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.key_index import KeyIndex, KeyIndexes
 from logmq.broker.consuming.keys import is_small, keys_of
-from logmq.broker.consuming.reading import read
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch, ValuesOnly
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import RecordPage, records_in, size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, OffsetOutOfRange, PartitionUnreadable, UnreadableBatch
@@ -23,14 +24,6 @@ _SMALL_SIZE = 16 * 1024
 """Bytes that are decompressed in less time than it takes to hand them to a thread and back."""
 
 _Result = TypeVar("_Result")
-
-
-async def read(logs: TopicLogs, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-    """See `Records.read`; does not wait if the data is in the page cache."""
-    chunk = logs.records.read_nowait(partition, offset, size_max)
-    if chunk is None:
-        return await logs.records.read(partition, offset, size_max)
-    return chunk
 
 
 async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[_Result]]) -> _Result:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.copying.conversion import Conversion, CopyRange
 from logmq.broker.copying.window import AppendWindow
+from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import MIB
 from logmq.model import TopicPartition
-from logmq.storage.engine import Append, Chunk, RecordStore
+from logmq.storage.engine import Append, Chunk
 
 _READ_SIZE = 1 * MIB
 
@@ -19,8 +21,8 @@ _READ_SIZE = 1 * MIB
 class TopicCopy:
     """Appends what is in some spans of a topic to another one, and knows how far it has come."""
 
-    def __init__(self, records: RecordStore, conversion: Conversion, spans: Sequence[CopyRange], clock: Clock) -> None:
-        self._records = records
+    def __init__(self, logs: TopicLogs, conversion: Conversion, spans: Sequence[CopyRange], clock: Clock) -> None:
+        self._logs = logs
         self._conversion = conversion
         self._spans = spans
         self._clock = clock
@@ -38,7 +40,7 @@ class TopicCopy:
         What is deleted meanwhile is left out. Durability: as for an append, once this ends.
         Raises: LogMQError: from the store, or because a record does not fit into the target.
         """
-        window = AppendWindow(self._records)
+        window = AppendWindow(self._logs.records)
         for span in self._spans:
             offset = span.start
             while offset < span.end:
@@ -56,7 +58,7 @@ class TopicCopy:
         """What there is from `offset` on; from the log start on if that has passed it."""
         while True:
             try:
-                return await self._records.read(partition, offset, _READ_SIZE)
+                return await read(self._logs, partition, offset, _READ_SIZE)
             except OffsetOutOfRange as error:
                 if error.log_start_offset <= offset:
                     raise

@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.keys import keys_of
-from logmq.broker.consuming.reading import read
 from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import LogMQError, UnreadableBatch

@@ -1,7 +1,7 @@
 """Which jobs wait for which parents, and when each parent has to be looked up again.
 
 A parent is looked up when its first child arrives, and again when its queue says that it has ended. One that is in no
-queue yet is looked up ever less often, until it is given up.
+queue yet is looked up ever less often, until it is given up. One that may be in a damaged range is never given up.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ class Dependencies(Generic[C]):
         self._missing_since_ms: dict[str, int] = {}
         self._next_lookups: list[tuple[int, str]] = []
         """A heap of the missing parents."""
+        self.damage: dict[str, str] = {}
+        """For each parent that may be in an unreadable range, a description of that range."""
 
     def add(self, child: C, uuids: Iterable[str], since_ms: int) -> None:
         """Let a job wait for these parents. It has been waiting since this time."""
@@ -92,25 +94,34 @@ class Dependencies(Generic[C]):
     async def check(self, queues: Sequence[ServedQueue], uuids: list[str]) -> list[tuple[C, str, Verdict]]:
         """Look parents up. Returns the children of those that have ended. Raises: as `find_parents`."""
         wanted = {uuid for uuid in uuids if self._children.get(uuid)}
-        found = await find_parents(queues, wanted)
+        parents = await find_parents(queues, wanted)
         ended = []
         for uuid in dict.fromkeys(uuids):
+            self.damage.pop(uuid, None)
             if uuid not in wanted:
                 self._missing_since_ms.pop(uuid, None)
                 self._children.pop(uuid, None)
-            elif uuid not in found:
+            elif parents.is_in_doubt(uuid):
+                self.damage[uuid] = str(parents.damage[0])
+                self._plan_lookup(uuid)
+            elif uuid not in parents.found:
                 ended += [(child, uuid, _never_found(uuid)) for child in self._await_missing(uuid)]
-            elif (verdict := self._await_end(uuid, found[uuid])) is not None:
+            elif (verdict := self._await_end(uuid, parents.found[uuid])) is not None:
                 ended += [(child, uuid, verdict) for child in self._children.pop(uuid)]
         return ended
 
-    def _await_missing(self, uuid: str) -> list[C]:
-        """Plan the next lookup of a parent. Returns the children that give it up."""
+    def _plan_lookup(self, uuid: str) -> int:
+        """Plan the next lookup of a missing parent. Returns for how many milliseconds it has been missing."""
         now_ms = self._clock.now_ms()
         missing_ms = now_ms - self._missing_since_ms.setdefault(uuid, now_ms)
         heappush(self._next_lookups, (now_ms + min(max(missing_ms, _PAUSE_MIN_MS), _PAUSE_MAX_MS), uuid))
-        if missing_ms < JOB_PARENT_WAIT_MS:
+        return missing_ms
+
+    def _await_missing(self, uuid: str) -> list[C]:
+        """Plan the next lookup of a parent. Returns the children that give it up."""
+        if self._plan_lookup(uuid) < JOB_PARENT_WAIT_MS:
             return []
+        now_ms = self._clock.now_ms()
         children = self._children[uuid]
         overdue = [child for child, since_ms in children.items() if now_ms - since_ms >= JOB_PARENT_WAIT_MS]
         for child in overdue:
@@ -133,9 +144,9 @@ async def last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even
     """The index of the last parent that keeps a job from running, or 0 if none does. Raises: as `find_parents`."""
     for end in range(len(uuids), 0, -_STEP_COUNT):
         start = max(0, end - _STEP_COUNT)
-        found = await find_parents(queues, uuids[start:end])
+        parents = await find_parents(queues, uuids[start:end])
         for index in reversed(range(start, end)):
-            parent = found.get(uuids[index])
+            parent = parents.found.get(uuids[index])
             if parent is None or not parent.has_ended:
                 return index
             if not even_if_failed and _verdict_of(uuids[index], parent).outcome != "done":
@@ -145,7 +156,7 @@ async def last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even
 
 
 def _never_found(uuid: str) -> Verdict:
-    causes = "it was never enqueued, is still in an outbox, or its record has expired or is damaged"
+    causes = "it was never enqueued, is still in an outbox, or its record has expired"
     return Verdict("failed", f"its parent {uuid} was not found within {show_duration(JOB_PARENT_WAIT_MS)}: {causes}")
 
 

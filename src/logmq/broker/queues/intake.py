@@ -27,7 +27,7 @@ from logmq.broker.queues.scanning import scan
 from logmq.broker.queues.values import Anchor, Range
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
-from logmq.model import Bounds, Format, TopicMetadata
+from logmq.model import Bounds, TopicMetadata
 from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
 
@@ -522,8 +522,6 @@ class Intake:
         async for found, next_offset in scan(window, unread, needs_keys=queue.chains.orders is not None):
             queue.topic()  # it may have been replaced while it was read
             end = max(cursor, next_offset)
-            if end == cursor and bounds is not None and topic.format is Format.PLAIN:
-                end = max(cursor, self.backlog.end_of(bounds))  # the cursor was set into the middle of the last frame
             id_count = len(self._state.dedup_ids)
             self.admission.enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
             if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up

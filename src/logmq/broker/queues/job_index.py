@@ -20,6 +20,7 @@ from itertools import compress
 from typing import NamedTuple
 from zlib import crc32
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import page_of
 from logmq.broker.queues.changes import Indexed
 from logmq.broker.queues.job_list import NEVER
@@ -198,7 +199,7 @@ class JobIndex:
         """Add the messages of one chunk. Returns the offset after them. Raises: Damaged, Unavailable."""
         await asyncio.sleep(0)
         try:
-            chunk = await self._logs.records.read(self._partition, offset, READ_SIZE)
+            chunk = await read(self._logs, self._partition, offset, READ_SIZE)
             page = await page_of(self.log.topic, chunk, offset, count_max=JOB_INDEX_BLOCK_COUNT, size_max=READ_SIZE)
         except OffsetOutOfRange as error:
             return max(offset, error.log_start_offset)
@@ -258,10 +259,13 @@ class JobIndex:
         if damage is not None:
             raise damage
 
-    async def messages_of_uuids(self, uuids: Collection[str], start: int = 0) -> AsyncGenerator[BatchRecord, None]:
-        """The messages that may have any of these uuids, in ascending order, but not damaged ones. Raises: Unavailable.
+    async def messages_of_uuids(
+        self, uuids: Collection[str], damage: list[Damaged], start: int = 0
+    ) -> AsyncGenerator[BatchRecord, None]:
+        """The messages that may have any of these uuids, in ascending order. Raises: Unavailable.
 
-        Unlike `messages_of`, it reads each block and each batch only once, however many of the uuids it has.
+        Unlike `messages_of`, it reads each block and each batch only once, however many of the uuids it has. Unreadable
+        ranges that may have more such messages are added to `damage`.
         """
         await self.catch_up(start)
         ranks = sorted(map(_rank_of, uuids))
@@ -274,11 +278,13 @@ class JobIndex:
         for block in [*(one for one in likely if one.end > start), None]:
             try:
                 offsets = _offsets_of_uuids(open_table if block is None else await self._table_of(block), hashes)
-            except Damaged:
+            except Damaged as error:
+                damage.append(error)
                 continue
             while offsets:
                 some = offsets[:_MESSAGES_PER_TURN]
                 selection = await self._queue.context.reader.select(self.log.topic, self.log.partition, some, READ_SIZE)
+                damage += [Damaged(str(self._partition), *one) for one in selection.damaged]
                 messages = selection.records()
                 for message in filter(None, messages.values()):
                     yield message
@@ -309,7 +315,7 @@ class JobIndex:
     async def _message_at(self, offset: int) -> BatchRecord | None:
         """None if it has been deleted. Raises: Damaged, Unavailable."""
         try:
-            chunk = await self._logs.records.read(self._partition, offset, 1)
+            chunk = await read(self._logs, self._partition, offset, 1)
             page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)
         except (OffsetOutOfRange, UnreadableBatch):
             return None

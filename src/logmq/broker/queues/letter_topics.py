@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.groups.settings import GroupSettings
 from logmq.broker.queues.context import QueueContext
@@ -136,7 +137,7 @@ async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: s
     for partition in letters.partitions():
         offset = logs.records.bounds(partition).log_start_offset
         try:
-            while (chunk := await logs.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
+            while (chunk := await read(logs, partition, offset, READ_SIZE, uncommitted=True)).data:
                 for position, batch in batches.headers(chunk.data):
                     body = body_of(batch, chunk.data[position : position + batch.size], SHOWN_BATCH_SIZE_MAX)
                     if body.count(mark) < batch.record_count:

@@ -8,7 +8,6 @@ A job is looked for in the order in which it moves on, so that one that ends dur
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -37,6 +36,24 @@ class Parent(NamedTuple):
         """Whether it is finished or dead."""
         return self.job.state in {None, JobState.DEAD}
 
+    @property
+    def lacks_outcome(self) -> bool:
+        """Whether it is finished, but nothing says how."""
+        return self.job.state is None and self.job.ended is None and not self.job.is_cancelled
+
+
+class Parents(NamedTuple):
+    """The result of a search."""
+
+    found: dict[str, Parent]
+    damage: list[Damaged]
+    """The ranges that had to be searched, but cannot be read."""
+
+    def is_in_doubt(self, uuid: str) -> bool:
+        """Whether a job's message or record may be in a range that cannot be read."""
+        parent = self.found.get(uuid)
+        return bool(self.damage) and (parent is None or parent.lacks_outcome)
+
 
 def state_of(served: ServedQueue, id: JobId) -> JobState | None:
     """The state of a job whose message exists; None if it is finished. It is ready if the queue has not read it."""
@@ -46,19 +63,18 @@ def state_of(served: ServedQueue, id: JobId) -> JobState | None:
     return JobState.READY
 
 
-async def find_parents(
-    queues: Sequence[ServedQueue], uuids: Collection[str], *, with_results: bool = False
-) -> dict[str, Parent]:
+async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *, with_results: bool = False) -> Parents:
     """Those of these jobs that any of the queues knows. For a duplicate, it is the job that does the work.
 
     Raises: Unavailable, UnknownTopic.
     """
     found: dict[str, Parent] = {}
+    damage: list[Damaged] = []
     wanted = {uuid: uuid for uuid in uuids}
     """For each parent that is still lacking, the job that is looked for next."""
     followed = set[tuple[str, str]]()
     while wanted:
-        jobs = await _find_jobs(queues, set(wanted.values()), with_results)
+        jobs = await _find_jobs(queues, set(wanted.values()), damage, with_results)
         lacking = {}
         for uuid, key in wanted.items():
             if (parent := jobs.get(key)) is None:
@@ -67,19 +83,21 @@ async def find_parents(
             if not original or (uuid, original) in followed:
                 found[uuid] = parent
             elif as_uuid(original) is None:
-                found[uuid] = await _original_by_id(parent, original)
+                found[uuid] = await _original_by_id(parent, original, damage)
             else:
                 lacking[uuid] = original
                 followed.add((uuid, original))
         wanted = lacking
-    return found
+    return Parents(found, damage)
 
 
-async def _find_jobs(queues: Sequence[ServedQueue], uuids: set[str], with_results: bool) -> dict[str, Parent]:
+async def _find_jobs(
+    queues: Sequence[ServedQueue], uuids: set[str], damage: list[Damaged], with_results: bool
+) -> dict[str, Parent]:
     found: dict[str, Parent] = {}
     for served in queues:
         if lacking := uuids - found.keys():
-            found |= await _find_in(served, lacking, with_results)
+            found |= await _find_in(served, lacking, damage, with_results)
     for served in queues:
         if lacking := uuids - found.keys():
             dead = await served.uuids.dead_jobs()
@@ -87,8 +105,10 @@ async def _find_jobs(queues: Sequence[ServedQueue], uuids: set[str], with_result
     return found
 
 
-async def _find_in(served: ServedQueue, uuids: set[str], with_results: bool) -> dict[str, Parent]:
-    places = await served.uuids.find_unrecorded(uuids)
+async def _find_in(
+    served: ServedQueue, uuids: set[str], damage: list[Damaged], with_results: bool
+) -> dict[str, Parent]:
+    places = await served.uuids.find_unrecorded(uuids, damage)
     found = {uuid: _parent(served, id, task, None) for uuid, (id, task) in places.items()}
     ended = {uuid: one.job.id for uuid, one in found.items() if one.has_ended}
     unmoved = await served.results.unmoved_ends(ended.values())
@@ -101,20 +121,26 @@ async def _find_in(served: ServedQueue, uuids: set[str], with_results: bool) -> 
         else:
             lacking.add(uuid)
     if lacking:
-        for uuid, end in (await served.results.last_ends(lacking, with_results=with_results)).items():
+        for uuid, end in (await served.results.last_ends(lacking, damage, with_results=with_results)).items():
             found[uuid] = _parent(served, end.id, None if end.record is None else end.record.task, end)
     return found
 
 
-async def _original_by_id(duplicate: Parent, text: str) -> Parent:
+async def _original_by_id(duplicate: Parent, text: str, damage: list[Damaged]) -> Parent:
     """A job without a uuid, such as the tick of a schedule, is named by its id in the queue of its duplicate."""
-    with suppress(InvalidJobId, Damaged):
+    try:
         id = JobId.parse(text)
-        served = duplicate.served
-        if not (original := _parent(served, id, duplicate.task, None)).has_ended:
-            return original
+    except InvalidJobId:
+        return duplicate
+
+    served = duplicate.served
+    if not (original := _parent(served, id, duplicate.task, None)).has_ended:
+        return original
+    try:
         return _parent(served, id, duplicate.task, await served.results.find(id, None))
-    return duplicate
+    except Damaged as error:
+        damage.append(error)
+        return original
 
 
 def _parent(served: ServedQueue, id: JobId, task: str | None, end: StoredEnd | None) -> Parent:
@@ -132,14 +158,19 @@ def _parent(served: ServedQueue, id: JobId, task: str | None, end: StoredEnd | N
 
 
 async def report_parents(queues: Sequence[ServedQueue], uuids: list[str], *, with_results: bool) -> list[ParentReport]:
-    """The first of these parents, as many as fit into a response. Raises: as `find_parents`."""
+    """The first of these parents, as many as fit into a response.
+
+    Raises: as `find_parents`; Damaged, if results are wanted and one may be unreadable.
+    """
     reports: list[ParentReport] = []
     size = 0
     count = _FIRST_STEP_COUNT
     while some := uuids[len(reports) : len(reports) + count]:
-        found = await find_parents(queues, some, with_results=with_results)
+        parents = await find_parents(queues, some, with_results=with_results)
         for uuid in some:
-            reports.append(report := _report(uuid, found, with_results))
+            if with_results and parents.is_in_doubt(uuid):
+                raise parents.damage[0]
+            reports.append(report := _report(uuid, parents.found, with_results))
             size += len((report.job and report.job.result) or b"")
             if size >= JOBS_LISTED_SIZE_MAX:
                 return reports

@@ -16,6 +16,7 @@ from operator import attrgetter
 
 from msgspec import Struct
 
+from logmq.broker.consuming.chunks import read
 from logmq.broker.queues.job_list import NEVER
 from logmq.broker.queues.split import Split, body_of
 from logmq.broker.queues.values import Anchor, Range
@@ -86,7 +87,10 @@ class Selection(Struct):
     """How much more may be decompressed on the event loop."""
     found: list[int] = []
     missing: list[int] = []
-    """Their messages are deleted, damaged or malformed."""
+    """No message could be read there. By itself, that does not prove that there is none."""
+    compacted: set[int] = set()
+    """The missing ones whose batches were read, and no longer have them."""
+    log_start_offset: int = 0
     malformed: dict[int, str] = {}
     """What is wrong with each of the malformed ones."""
     transactional: list[Range] = []
@@ -96,6 +100,10 @@ class Selection(Struct):
     joined: bytes | None = None
     keys: dict[int, bytes | None] | None = None
     """If only keys are wanted: those that could be picked out. Their messages are found, but not among the pieces."""
+
+    def is_deleted(self, offset: int) -> bool:
+        """Whether there is evidence that a missing message is gone for good."""
+        return offset < self.log_start_offset or offset in self.compacted
 
     def fits(self, size: int) -> bool:
         """Whether it can take a single further message that needs so many bytes."""
@@ -320,7 +328,9 @@ class Window:
             elif part.batch is stored and header.record_count > header.last_offset_delta:
                 self._sound[number] = part_size
         if len(part.offsets) < len(offsets):
-            into.missing += sorted({*offsets}.difference(part.offsets))
+            absent = {*offsets}.difference(part.offsets)
+            into.missing += sorted(absent)
+            into.compacted |= absent.difference(part.malformed)
             into.malformed |= part.malformed
         return len(offsets)
 
@@ -375,10 +385,7 @@ class JobReader:
 
     async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
         """Read a chunk. Raises: as `RecordStore.read`."""
-        partition = TopicPartition(topic.name, index)
-        chunk = self._records.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
-        if chunk is None:
-            chunk = await self._records.read(partition, offset, size_max, uncommitted=uncommitted)
+        chunk = await read(self._logs, TopicPartition(topic.name, index), offset, size_max, uncommitted=uncommitted)
         return self.window_of(topic, index, chunk)
 
     def window_of(self, topic: TopicMetadata, index: int, chunk: Chunk) -> Window:
@@ -406,6 +413,7 @@ class JobReader:
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
         start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
+        selection.log_start_offset = start
         while position < len(offsets) and not selection.is_full:
             offset = offsets[position]
             window = self._find(source, offset) if offset >= start else None
@@ -431,6 +439,7 @@ class JobReader:
         try:
             window = await self.read(topic, index, offset, size_max, uncommitted=True)
         except OffsetOutOfRange as error:
+            into.log_start_offset = error.log_start_offset
             return None, max(offset + 1, error.log_start_offset)
         except Damaged as error:
             into.damaged.append(damaged_range(error, offset))

@@ -155,14 +155,19 @@ class Results:
         messages = await self._messages(unmoved)
         return {end.id: end for one in unmoved for end in ends_of(one, messages)}
 
-    async def last_ends(self, uuids: Collection[str], *, with_results: bool) -> dict[str, StoredEnd]:
-        """The newest that the topic has for each of these jobs, even if it has expired. Raises: Unavailable."""
+    async def last_ends(
+        self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
+    ) -> dict[str, StoredEnd]:
+        """The newest that the topic has for each of these jobs, even if it has expired.
+
+        For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
+        """
         try:
             index = self._index_of(await self._logs.topics.find(self._name))
         except UnknownTopic:
             return {}
         found: dict[str, StoredEnd] = {}
-        async for message in index.messages_of_uuids(uuids):
+        async for message in index.messages_of_uuids(uuids, damage):
             end = stored_end_of(message)
             if end is None or end.record is None or (uuid := end.record.uuid) is None or uuid not in uuids:
                 continue

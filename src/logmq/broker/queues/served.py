@@ -21,7 +21,7 @@ from logmq.broker.queues.reading import Selection
 from logmq.broker.queues.results import Results
 from logmq.broker.queues.split import reason_for
 from logmq.broker.queues.uuids import Uuids
-from logmq.broker.queues.values import Lock
+from logmq.broker.queues.values import Lock, Range
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
@@ -251,13 +251,14 @@ class ServedQueue:
             self.intake.admission.report_malformed(lock.partition, offsets[0], reason)
 
     async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
-        """Drop the jobs whose messages were deleted, and set those aside whose messages may come back.
+        """Drop the jobs whose messages are known to be deleted, and set the others aside until they can be read.
 
         If one has a dead letter instead, select that job alone.
         """
         index = lock.partition
         lost = list[int]()
         kept = list[int]()
+        unexplained = list[int]()
         for damaged in selection.damaged:
             self.damage.note(index, damaged)
         async for offset in in_turns([one for one in selection.missing if one not in selection.malformed], 1_000):
@@ -268,8 +269,16 @@ class ServedQueue:
                 if not selection.is_full:
                     selection.add(batch, [offset])
                 break
-            may_come_back = self.damage.around(index, offset) or self.dead_letters.lookup.is_lost(JobId(index, offset))
-            (kept if may_come_back else lost).append(offset)
+            if self.damage.around(index, offset) or self.dead_letters.lookup.is_lost(JobId(index, offset)):
+                kept.append(offset)
+            elif selection.is_deleted(offset):
+                lost.append(offset)
+            else:
+                kept.append(offset)
+                unexplained.append(offset)
+
+        if unexplained:
+            self.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
         if kept := [offset for offset in kept if offset in lock.attempts]:
             self.queue.give_back(lock, kept)
             self.queue.set_aside(index, kept)

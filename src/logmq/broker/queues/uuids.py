@@ -64,20 +64,22 @@ class Uuids:
             return await self._results.id_of(uuid)
         return found
 
-    async def find_unrecorded(self, uuids: Collection[str]) -> dict[str, tuple[JobId, str | None]]:
+    async def find_unrecorded(
+        self, uuids: Collection[str], damage: list[Damaged]
+    ) -> dict[str, tuple[JobId, str | None]]:
         """The ids and tasks of those of these jobs that have no record in the results topic yet, and of some that do.
 
-        Raises: Unavailable.
+        For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
         """
         found: dict[str, tuple[JobId, str | None]] = {}
         for partition, start in self._starts().items():
             index = self._index_of(partition)
-            async for message in index.messages_of_uuids(uuids, start):
+            async for message in index.messages_of_uuids(uuids, damage, start):
                 task, uuid = identity_of(message)
                 if uuid is not None and uuid in uuids:
                     found.setdefault(uuid, (JobId(partition, message.offset), task))
             if index.is_replaced:
-                return await self.find_unrecorded(uuids)
+                return await self.find_unrecorded(uuids, damage)
         return found
 
     async def _find_in_queue(self, uuid: str) -> JobId | None:
@@ -111,7 +113,8 @@ class Uuids:
         uuids = {id: known.get(id, "") for id in islice(dead, DEAD_JOBS_SEARCHED_MAX)}
         async for id in in_turns([id for id, one in uuids.items() if one == ""], _LETTERS_PER_TURN):
             uuids[id] = identity_of(await self._dead_letters.lookup.letter_of(id)).uuid
-        self._of_dead_jobs = uuids
+        is_lost = self._dead_letters.lookup.is_lost  # such a letter is read again, since it may come back
+        self._of_dead_jobs = {id: uuid for id, uuid in uuids.items() if uuid is not None or not is_lost(id)}
         return {uuid: id for id, uuid in reversed(uuids.items())}
 
     def _starts(self) -> dict[int, int]:

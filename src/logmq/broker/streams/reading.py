@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
-from logmq.broker.consuming.reading import read as read_chunk
+from logmq.broker.consuming.chunks import read as read_chunk
 from logmq.broker.consuming.records import records_in
 from logmq.broker.streams.refusals import OffsetGone
 from logmq.broker.streams.state import DurableStream

@@ -23,6 +23,7 @@ from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appended, LogStore
+from logmq.storage.read_checks import check_next_frames
 from logmq.turns import in_turns, uninterrupted
 
 _log = logger(__name__)
@@ -51,8 +52,7 @@ async def read_rows(store: LogStore, partition: TopicPartition) -> AsyncIterator
             yield damage
             offset = damage.next_offset
             continue
-        if not chunk.data:
-            return
+        check_next_frames(partition, offset, chunk, store.bounds(partition).log_start_offset)
         for data in frames.cut(chunk.data, *frames.walk(chunk.data)):
             yield data
         offset = chunk.next_offset

@@ -28,8 +28,9 @@ from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.compression import CannotDecompress, decompress, with_codec
 from logmq.security.access import Operation, ResourceType
-from logmq.storage.engine import Chunk, PlannedRead
+from logmq.storage.engine import Aborted, Chunk, PlannedRead
 from logmq.storage.prefetching import Prefetcher
+from logmq.storage.read_checks import wrong_read
 from logmq.turns import Turns
 
 ZSTD_SINCE = 10
@@ -177,13 +178,20 @@ async def _read(
             if options.version < ZSTD_SINCE and _has_zstd(chunk):
                 chunk = await asyncio.to_thread(_without_zstd, chunk, size_max)
             data, next_offset = _whole_batches(chunk, size_max, end, at_least_one=at_least_one)
-        aborted = (
-            broker.led.aborted(requested.partition, requested.offset, next_offset) if committed_only and data else ()
-        )
+        aborted = _aborted(broker, requested, next_offset) if committed_only and data else ()
         return Fetched(data, bounds, _NO_ERROR, next_offset < end, aborted)
     except LogMQError as error:
         count_error(FETCH, code_of(error), context)
         return Fetched(b"", _NO_BOUNDS, code_of(error))
+
+
+def _aborted(broker: BrokerCore, requested: Requested, end: int) -> list[Aborted]:
+    """The aborted transactions among records that have been read. Raises: OffsetOutOfRange."""
+    aborted = broker.led.aborted(requested.partition, requested.offset, end)
+    bounds = broker.led.bounds(requested.partition)
+    if requested.offset < bounds.log_start_offset:  # deleted during the read, and what was aborted there is forgotten
+        raise OffsetOutOfRange(requested.offset, bounds.log_start_offset, bounds.high_watermark)
+    return aborted
 
 
 async def _chunk(
@@ -202,6 +210,8 @@ async def _chunk(
                 return chunk
             _check_may_wait(options)
             offset = await find_frame(broker, partition, offset)
+        elif chunk.first_offset > offset:  # batches leave no gaps, but a consumer would take this for compaction
+            raise wrong_read(partition, offset, chunk.first_offset)
         else:
             chunk = without_gaps(chunk, end, is_compacted=topic.settings.is_compacted)
             if has_records(chunk.data) or not offset < chunk.next_offset < end:

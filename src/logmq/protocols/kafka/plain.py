@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.reading import read
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import records_in
 from logmq.errors import Damaged
 from logmq.limits import DECOMPRESSED_SIZE_MAX, INDEX_INTERVAL, READ_SIZE

@@ -316,7 +316,7 @@ def _rewrite(
             if size >= CLUSTER_EXTENT_SIZE_MAX:
                 finish(extent.timestamp_ms)
             pause()
-    for one in remains.up_to(run[-1].next_offset):
+    for one in remains.end_piece(run[-1].next_offset):
         waiting.append(one.data)
         size, next_offset = size + len(one.data), one.next_offset
     if waiting:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
 from logmq.checksum import crc32c
@@ -11,7 +12,7 @@ from logmq.errors import Damaged, LogMQError, NotLeader, OffsetOutOfRange
 from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD, COLD_READS_AT_ONCE, PREFETCH_SIZE_MAX
 from logmq.log_relay import logger
 from logmq.metrics import StorageMetrics
-from logmq.model import TopicPartition
+from logmq.model import Format, TopicPartition
 from logmq.pacing import Backoff
 from logmq.problems import ProblemKind
 from logmq.storage.cluster.buffers import Buffers
@@ -23,6 +24,7 @@ from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import Chunk, LogSpec, PlannedRead
+from logmq.storage.read_checks import wrong_read
 
 _log = logger(__name__)
 
@@ -61,10 +63,10 @@ class ExtentReader:
         while True:
             chunk = await self.read(partition, offset, size_max)
             log = self._partitions.log(self._partitions.find(partition))
-            if log.producers.transactions is None:
-                return chunk
             if offset < log.start_offset:
                 continue  # trimmed in the meantime, and what was aborted there is forgotten
+            if log.producers.transactions is None:
+                return chunk
             if (seen := _visible(log, chunk, offset)) is not None:
                 return seen
             offset = chunk.next_offset
@@ -75,8 +77,10 @@ class ExtentReader:
         log = self._partitions.log_to_read(spec, offset)
         if _needs_pages(log, offset):
             return None
+        extents = _extents(log, offset, size_max)
+        _check_extents(spec, log, offset, extents)
         held: list[CachedExtent] = []
-        for extent in _extents(log, offset, size_max):
+        for extent in extents:
             cached = self._partitions.cache.get(extent)
             if cached is None:
                 return None
@@ -90,8 +94,12 @@ class ExtentReader:
             spec = self._partitions.find(partition)
             log = self._partitions.log_to_read(spec, offset)
             extents = await self._locate(log, offset, size_max)
+            _check_extents(spec, log, offset, extents)
             held, error = await self._fetch_good(partition, extents)
             chunk = self._chunk(spec, log, offset, size_max, held)
+            if error is None and not chunk.data and chunk.next_offset < log.next_offset:
+                offset = chunk.next_offset  # it was inside the last frame, and more have arrived during the fetch
+                continue
             if error is None or chunk.data:
                 damage = self._damages.get(partition)
                 if damage is not None and offset < damage.stop and damage.start < chunk.next_offset:
@@ -262,7 +270,7 @@ class ExtentReader:
         """About `size_max` bytes of whole records, from the first one at or after `offset`."""
         self._metrics.reads += 1
         pieces: list[bytes] = []
-        first = following = log.next_offset
+        first = following = held[-1].extent.next_offset if held else log.next_offset
         remaining = size_max
         for cached in held:
             start, begin = (0, cached.extent.first_offset) if pieces else cached.start_of(spec.format, offset)
@@ -313,6 +321,22 @@ def _extents(log: LaneLog, offset: int, size_max: int) -> list[Extent]:
         if size >= size_max and len(found) > 1:
             break
     return found
+
+
+def _check_extents(spec: LogSpec, log: LaneLog, offset: int, extents: Sequence[Extent]) -> None:
+    """Raise Unavailable unless the extents have all records from `offset` to their end."""
+    start = extents[0].first_offset if extents else log.next_offset
+    if start > max(offset, log.start_offset) and not _is_in_erased_frame(spec, log, offset):
+        raise wrong_read(spec.partition, offset, start)
+    for before, extent in pairwise(extents):
+        if extent.first_offset > max(before.next_offset, log.start_offset):
+            raise wrong_read(spec.partition, before.next_offset, extent.first_offset)
+
+
+def _is_in_erased_frame(spec: LogSpec, log: LaneLog, offset: int) -> bool:
+    """Whether an offset may lie before the first extent of a log that starts inside a frame."""
+    first = log.first_extent
+    return spec.format is Format.PLAIN and log.start_offset > 0 and (first is None or offset < first.first_offset)
 
 
 def _damaged(partition: TopicPartition, extent: Extent) -> Damaged:

@@ -17,7 +17,7 @@ from itertools import islice
 
 from logmq.errors import LogMQError
 from logmq.limits import COMPACTION_KEYS_MAX, COMPACTION_OFFSETS_MAX
-from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
+from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader, CorruptBatch
 from logmq.records.compacting import keys_in
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord
@@ -54,6 +54,12 @@ def _no_transactions(header: BatchHeader) -> bool:
     return False
 
 
+def check_adjoining(end: int, start: int) -> None:
+    """Raise CorruptBatch if records were passed over: rewriting the log without them would remove them for good."""
+    if start != end:
+        raise CorruptBatch(f"the records that were read end at offset {end} instead of {start}")
+
+
 class Outdated:
     """Collects the keys of a log's new part, then tells for each batch which of its records go."""
 
@@ -73,7 +79,11 @@ class Outdated:
         """One byte for each offset from `first_offset` on: 1 if the record there is outdated."""
 
     def add(self, header: BatchHeader, data: bytes) -> bool:
-        """Collect the keys of the next batch; returns False if they do not fit. Raises: as `is_aborted`."""
+        """Collect the keys of the next batch; returns False if they do not fit.
+
+        Raises: CorruptBatch, and as `is_aborted`.
+        """
+        check_adjoining(self.next_offset, header.base_offset)
         has_keys = header.record_count and not header.attributes & CONTROL and not self._is_aborted(header)
         if not self._latest.count and not has_keys:  # an empty batch may have any number of offsets
             self.first_offset = self.next_offset = header.next_offset

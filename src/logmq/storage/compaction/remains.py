@@ -23,7 +23,7 @@ from logmq.records import batches
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader, CorruptBatch
 from logmq.records.compacting import emptied, gap, without
 from logmq.records.markers import is_commit
-from logmq.storage.compaction.outdated import Outdated
+from logmq.storage.compaction.outdated import Outdated, check_adjoining
 
 
 class StoredBatch(NamedTuple):
@@ -69,6 +69,7 @@ class Remains:
         """`last_batches` are the first offsets of the last batches of producers that may continue."""
         self.reached = first_offset
         """The end of what was returned."""
+        self._read_end = first_offset
         self.has_removed = False
         """Whether anything was removed from the current piece."""
         self._outdated = outdated
@@ -84,19 +85,26 @@ class Remains:
         self._ended_here.clear()
 
     def of(self, found: Iterable[StoredBatch]) -> Iterator[Remaining]:
-        """What is left of these batches."""
+        """What is left of the next batches. Raises: CorruptBatch."""
         for header, data, arrived_ms in found:
+            check_adjoining(self._read_end, header.base_offset)
+            self._read_end = header.next_offset
             kept = self._kept(header, data)
             if kept is not data and (header.record_count or header.producer_id >= 0):
                 self.has_removed = True
             if kept is not None:
-                yield from self.up_to(header.base_offset)
+                yield from self._up_to(header.base_offset)
                 self.reached = header.next_offset
                 after = batches.header_at(kept, 0)
                 latest_ms = after.max_timestamp_ms if after.is_dated else arrived_ms
                 yield Remaining(kept, header.base_offset, header.next_offset, latest_ms if after.record_count else 0)
 
-    def up_to(self, offset: int) -> Iterator[Remaining]:
+    def end_piece(self, offset: int) -> Iterator[Remaining]:
+        """The empty batches that complete a piece, which ends at this offset. Raises: CorruptBatch."""
+        check_adjoining(self._read_end, offset)
+        return self._up_to(offset)
+
+    def _up_to(self, offset: int) -> Iterator[Remaining]:
         """Empty batches for the offsets up to there, of which nothing is left."""
         for data in gap(self.reached, offset):
             header = batches.header_at(data, 0)

@@ -31,6 +31,7 @@ from logmq.storage.local.replacements import Replacements
 from logmq.storage.local.segment import Segment
 from logmq.storage.local.tail import LogEnd, Tail
 from logmq.storage.producers import Producers
+from logmq.storage.read_checks import wrong_read
 from logmq.storage.transactions import LogTransactions
 
 _BATCH = Format.BATCH
@@ -332,13 +333,13 @@ class PartitionLog:
             chunk = transactions.visible(chunk)
             if chunk.data:
                 return chunk
-            offset = chunk.next_offset
+            offset = max(offset, chunk.next_offset)  # an undecided transaction may begin before it
         return None
 
     def read(self, offset: int, size_max: int, *, may_wait: bool) -> Chunk | None:
         """Read committed records, see `Records.read`. Returns None if it would have to wait for the disk but must not.
 
-        Raises: OffsetOutOfRange, Damaged, IndexDamaged, OSError.
+        Raises: OffsetOutOfRange, Damaged, IndexDamaged, Unavailable, OSError.
         """
         committed = self.committed
         segments = self.segments
@@ -354,10 +355,12 @@ class PartitionLog:
         boundaries = segment.boundaries(offset, size_max)
         if segment.base_offset == committed.base_offset:
             boundaries = _up_to(boundaries, committed, self.last_append_ms)
-        if len(boundaries) < 2:
-            raise self._unreachable(offset, boundaries[0], segment)
         first = boundaries[0]
-        size = boundaries[-1].position - boundaries[0].position
+        if first.offset > offset or (len(boundaries) > 1 and boundaries[1].offset <= offset):
+            raise wrong_read(self.spec.partition, offset, first.offset)
+        if len(boundaries) < 2:
+            raise self._unreachable(offset, first, segment)
+        size = boundaries[-1].position - first.position
         file = segment.file
         data = file.read_at(first.position, size) if may_wait else file.read_cached_at(first.position, size)
         if data is None:
@@ -400,16 +403,15 @@ class PartitionLog:
     def find_timestamp(self, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`. Raises: IndexDamaged, OSError."""
         committed = self.committed
+        last_append_ms = self.last_append_ms  # before the segments: it starts afresh in a new one
         segments = self.segments
         found = committed.offset
         for segment in segments:
             number = segment.index.find_timestamp(timestamp_ms)
-            if number < len(segment.index):
+            is_after_last_boundary = segment is segments[-1] and last_append_ms >= timestamp_ms
+            if number < len(segment.index) or is_after_last_boundary:
                 found = segment.boundary(number).offset
                 break
-        else:
-            if self.last_append_ms >= timestamp_ms:  # only records after the last boundary are that recent
-                found = segments[-1].boundary(len(segments[-1].index)).offset
         return min(max(found, self.log_start_offset), committed.offset)
 
     @property

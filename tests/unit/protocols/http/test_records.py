@@ -10,7 +10,7 @@ from tests.contract.transactions import T0, marker, part
 from tests.unit.protocols.http.http_session import HttpStage
 
 from logmq.broker.consuming import reading
-from logmq.broker.consuming.reading import read
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import records_in
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicPartition

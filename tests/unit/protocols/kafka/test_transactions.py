@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from kio.schema.errors import ErrorCode
+from tests.support.wrong_reads import misreading, skips_one
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 from tests.unit.protocols.kafka.transaction_requests import (
     ORDERS,
@@ -60,6 +61,34 @@ async def test_an_aborted_transaction_is_named_to_clients_and_hidden_from_others
     assert await fetched(client, committed=True) == ("abc", [(producer.producer_id, 0)], 5)
     chunk = await client.broker.records.read(ORDERS, 0, 1000)
     assert [record.value for record in decode(chunk.data, 1000)] == [b"c"]
+
+
+async def test_aborted_records_are_not_sent_if_they_are_deleted_during_the_read(
+    client: AdminSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The list of aborted transactions would no longer have them, so the client would take them as committed."""
+    producer = await begin(client)
+    await produce(client, producer, "ab")
+    await end(client, producer, commit=False)
+    store = client.broker.led
+    read = store.read
+
+    async def read_and_trim(*arguments: Any, **options: Any) -> Any:
+        chunk = await read(*arguments, **options)
+        await store.trim(ORDERS, 3)
+        return chunk
+
+    monkeypatch.setattr(store, "read_nowait", lambda *_, **__: None)
+    monkeypatch.setattr(store, "read", read_and_trim)
+    assert await fetched(client, committed=True) == ("", [], -1)
+
+
+async def test_a_fetch_fails_if_the_store_skips_a_batch(client: AdminSession) -> None:
+    producer = await begin(client)
+    await produce(client, producer, "a")
+    await produce(client, producer, "b", sequence=1)
+    with misreading(client.broker.led, "orders", skips_one):
+        assert await fetched(client, committed=False) == ("", [], -1)
 
 
 async def test_each_transaction_of_a_new_client_has_an_epoch(client: AdminSession) -> None:

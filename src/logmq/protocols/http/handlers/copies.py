@@ -50,7 +50,7 @@ async def copy_topic(request: Request) -> Response:
     spans = await _spans(context, source, body)
     target = await (_existing(context, source, body) if body.append else _created(context, source, body))
     conversion = Conversion(source, target, await _choice(context, source, target))
-    copy = TopicCopy(context.broker.records, conversion, spans, context.clock)
+    copy = TopicCopy(context.broker, conversion, spans, context.clock)
     running = RunningCopy(context, session, copy, conversion, is_new=not body.append)
     if negotiate_type(request, (JSON, EVENTS)) == JSON:
         return answer_json(await running.result(request))

@@ -17,7 +17,7 @@ from typing import Literal
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.consuming.reading import read
+from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.searching import FIELDS, Text, search
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, Throttled, Unavailable, UnreadableBatch
 from logmq.limits import HTTP_SEARCH_SLICE_SIZE, HTTP_SEARCHES_MAX

@@ -158,7 +158,7 @@ def rewrite(files: Files, opened: OpenFiles, work: Round, outdated: Outdated, pa
         for remaining in remains.of(found):
             rewriting.add(remaining)
             pause()
-        for remaining in remains.up_to(parts[-1].next_offset):
+        for remaining in remains.end_piece(parts[-1].next_offset):
             rewriting.add(remaining)
         if len(parts) > 1 or remains.has_removed or rewriting.size < parts[0].size:
             yield group_of(spec.partition, old, tuple(parts), rewriting)
@@ -173,7 +173,8 @@ def check_free_space(files: Files, size: int) -> None:
 def group_of(
     partition: TopicPartition, old: tuple[Segment, ...], parts: tuple[SealedPart, ...], written: Rewriting
 ) -> Group:
-    """Finish the work files that are to replace some segments. Raises: OSError, SyncFailed."""
+    """Finish the work files that are to replace some segments. Raises: CorruptBatch, OSError, SyncFailed."""
+    written.check_end(parts[-1].next_offset)
     new = written.finish(partition)
     merged = tuple([part.base_offset for part in parts if part.base_offset != new.base_offset])
     what = Replacement(*partition, new.base_offset, merged, written.size, *written.last_interval())

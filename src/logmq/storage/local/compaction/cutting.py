@@ -18,6 +18,7 @@ from logmq.storage.local.compaction.cleaner import Group, check_free_space, grou
 from logmq.storage.local.compaction.rewriting import Rewriting
 from logmq.storage.local.compaction.sealed import part_of, read_intervals
 from logmq.storage.local.files import Files
+from logmq.storage.local.index import IndexDamaged
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.opened import OpenFiles
 from logmq.storage.local.segment import Segment
@@ -47,6 +48,8 @@ def find(log: PartitionLog, segment: Segment, start_offset: int) -> Cut | None:
         return None
     number = segment.index.find(start_offset)
     for before, entry, data in read_intervals(log.spec.partition, segment, number):
+        if not before.offset <= start_offset < entry.offset:
+            raise IndexDamaged(f"{segment.index.name} led to offset {before.offset} instead of {start_offset}")
         offset, kept = from_start(log.spec.format, data, before.offset, start_offset)
         if not number and kept == data:
             return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from logmq.limits import MIB
 from logmq.model import TopicPartition
+from logmq.storage.compaction.outdated import check_adjoining
 from logmq.storage.compaction.remains import Remaining
 from logmq.storage.local.index import Index, IndexEntry
 from logmq.storage.local.names import COMPACTION_BOUNDARIES, COMPACTION_RECORDS
@@ -38,7 +39,8 @@ class Rewriting:
         return self._tail.position
 
     def add(self, one: Remaining) -> None:
-        """Write a batch after the others. Raises: OSError, SyncFailed."""
+        """Write a batch after the others. Raises: CorruptBatch, OSError, SyncFailed."""
+        self.check_end(one.first_offset)
         self._latest_ms = max(self._latest_ms, one.latest_ms)  # the index can only be searched if it never goes back
         self._tail.add(one.data, (0,), (0,), one.next_offset - one.first_offset, self._latest_ms)
         self._waiting.append(one.data)
@@ -50,6 +52,10 @@ class Rewriting:
         if one.data:
             self.add(one)
             self._tail.close(self._latest_ms)
+
+    def check_end(self, offset: int) -> None:
+        """Raise CorruptBatch unless what was added ends at this offset."""
+        check_adjoining(self._tail.offset, offset)
 
     def _write(self) -> None:
         self._file.write_at(self._written, self._waiting)

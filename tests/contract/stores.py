@@ -8,9 +8,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
+import pytest
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.disk import SimulatedDisk
 from tests.support.clocks import MovedClock
+from tests.support.shaking import cold_page_cache, shaken
 
 from logmq.clock import Clock
 from logmq.config import Config, topic_settings
@@ -72,6 +74,16 @@ class LocalBackend:
             directory.close()
 
 
+class ShakenBackend(LocalBackend):
+    """The same with a cold page cache, and threads that pause at random lines."""
+
+    @asynccontextmanager
+    async def open(self, bench: Bench) -> AsyncIterator[LogStore]:
+        with cold_page_cache(), shaken("storage", seed=1, probability=0.005):
+            async with super().open(bench) as store:
+                yield store
+
+
 class SimulatedBackend:
     """Local files on the simulated disk, which persists between openings."""
 
@@ -128,7 +140,10 @@ def make_backend(kind: str, path: Path) -> Backend:
     """The implementation of this name, empty."""
     if kind == "cluster":
         return ClusterBackend()
+    if kind == "shaken":
+        return ShakenBackend(path / "data")
     return LocalBackend(path / "data") if kind == "local" else SimulatedBackend(seed=1)
 
 
-BACKENDS = ("local", "simulated", "cluster")
+SHAKEN = pytest.param("shaken", marks=pytest.mark.slow)
+BACKENDS = ("local", "simulated", "cluster", SHAKEN)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.contract.stores import Backend, Bench, LocalBackend, SimulatedBackend, append
+from tests.contract.stores import SHAKEN, Backend, Bench, append, make_backend
 from tests.support.batches import with_producer
 
 from logmq.config import DAY, Config
@@ -16,9 +16,9 @@ from logmq.storage.engine import ActiveProducer, Append, LogStore, ProducerBatch
 T0 = TopicPartition("t", 0)
 
 
-@pytest.fixture(params=["local", "simulated"])
+@pytest.fixture(params=["local", "simulated", SHAKEN])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Backend:
-    return LocalBackend(tmp_path / "data") if request.param == "local" else SimulatedBackend(seed=1)
+    return make_backend(request.param, tmp_path)
 
 
 async def produce(store: LogStore, producer: ProducerBatch) -> None:

@@ -10,7 +10,16 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from tests.contract.stores import Backend, Bench, ClusterBackend, LocalBackend, SimulatedBackend, append, make_backend
+from tests.contract.stores import (
+    SHAKEN,
+    Backend,
+    Bench,
+    ClusterBackend,
+    LocalBackend,
+    SimulatedBackend,
+    append,
+    make_backend,
+)
 from tests.contract.transactions import marker
 from tests.simulation.faults import OperationName
 from tests.simulation.machine import LIMITS
@@ -35,7 +44,7 @@ MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS
 
 
-@pytest.fixture(params=["local", "cluster"])
+@pytest.fixture(params=["local", "cluster", SHAKEN])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Backend:
     return make_backend(request.param, tmp_path)
 

@@ -9,6 +9,7 @@ from tests.faults.together import faults
 from tests.faults.together.campaign import play
 from tests.faults.together.deployment import BrokerOnSmallDisk, Cluster, SingleBroker
 from tests.integration.cluster.processes import Etcd
+from tests.needs import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -23,6 +24,13 @@ def test_a_single_broker_survives_each_kind_of_fault(tmp_path: Path) -> None:
 def test_a_single_broker_survives_repeated_faults(tmp_path: Path) -> None:
     """Every fault occurs twice, so that faults also meet the state that others have left behind."""
     play(SingleBroker(tmp_path), 2, faults.ON_A_SINGLE_BROKER * 2)
+
+
+@pytest.mark.long
+def test_a_single_broker_survives_faults_with_shaken_threads(tmp_path: Path) -> None:
+    """Every read takes a work thread, and the threads of the storage engine pause at random lines."""
+    variables = {"PYTHONPATH": f"{ROOT / 'tests/platforms/shaken'}:{ROOT}"}
+    play(SingleBroker(tmp_path, variables=variables), 6, faults.ON_A_SINGLE_BROKER)
 
 
 @pytest.mark.long

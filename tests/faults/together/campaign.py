@@ -49,7 +49,7 @@ def play(
                 phase(stage)
             except AssertionError as error:
                 stage.note_failure(str(error))
-    if findings := deployment.tracebacks() + stage.findings:
+    if findings := deployment.logged_bugs() + stage.findings:
         raise AssertionError(_report(findings))
 
 

@@ -143,10 +143,10 @@ class Deployment:
             if (process := node.process) is not None:
                 assert process.is_running(), f"a broker exited with {process.wait()}:\n{process.output.text[-3000:]}"
 
-    def tracebacks(self) -> list[str]:
-        """The log entries with a traceback, of all brokers that ever ran."""
+    def logged_bugs(self) -> list[str]:
+        """The log entries with a traceback or a refused read, of all brokers that ever ran."""
         lines = [line for process in self._started for line in process.output.text.splitlines()]
-        return [f"a broker logged {line}" for line in lines if "Traceback" in line]
+        return [f"a broker logged {line}" for line in lines if "Traceback" in line or "report this bug" in line]
 
     def verify(self) -> None:
         """Stop the brokers, and check what they have stored. Raises: AssertionError."""

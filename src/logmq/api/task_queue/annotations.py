@@ -64,14 +64,17 @@ def is_declared_in_full(kind: object) -> bool:
 @lru_cache(maxsize=1024)
 def open_fields(owner: type) -> frozenset[str]:
     """The fields of a class whose annotations are not declared in full."""
+    return frozenset(name for name, kind in field_types(owner).items() if not is_declared_in_full(kind))
+
+
+def field_types(owner: type) -> dict[str, Any]:
+    """The annotations of a class's fields by name; none if they cannot be resolved."""
     if hasattr(owner, "model_fields"):
-        hints = {name: field.annotation for name, field in owner.model_fields.items()}
-    else:
-        try:
-            hints = get_type_hints(owner)
-        except (NameError, TypeError):
-            return frozenset()
-    return frozenset(name for name, kind in hints.items() if not is_declared_in_full(kind))
+        return {name: field.annotation for name, field in owner.model_fields.items()}
+    try:
+        return get_type_hints(owner)
+    except (NameError, TypeError):
+        return {}
 
 
 def _is_open(kind: object) -> bool:

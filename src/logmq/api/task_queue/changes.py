@@ -56,6 +56,17 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     return None
 
 
+def is_exact_copy(sent: Any, arrived: Any) -> bool:
+    """Whether two values are equal, and have the same types in all their parts. Private attributes do not count."""
+    if type(sent) is not type(arrived):
+        return _is_harmless(sent, arrived, is_declared=False) and is_equal(sent, arrived)
+    if (fields := fields_of(sent)) is not None:
+        return is_exact_copy(fields, fields_of(arrived))
+    if (parts := _paired_parts(sent, arrived)) is None:
+        return is_equal(sent, arrived)
+    return len(sent) == len(arrived) and all(is_exact_copy(before, after) for _, before, after in parts)
+
+
 def find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
     """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`."""
     parts: list[tuple[str, Any, list[Any]]] = []

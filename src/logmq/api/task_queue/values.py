@@ -20,7 +20,9 @@ from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import Conversions, contains, json_decoder, json_encoder, refusing_losses
 from logmq.api.task_queue import annotations as kinds
 from logmq.api.task_queue.changes import Change, find_change, find_dropped_field
-from logmq.api.task_queue.unset_fields import decode_marked, with_marks, without_unset
+from logmq.api.task_queue.fields import Place
+from logmq.api.task_queue.marked_json import set_part
+from logmq.api.task_queue.unset_fields import as_inexact, decode_marked, with_marks
 
 T = TypeVar("T")
 
@@ -38,13 +40,16 @@ class _Dump(NamedTuple):
     def of(cls, encoder: Callable[..., Callable[[Any], bytes]], *, by_alias: bool) -> _Dump:
         return cls(encoder(by_alias=by_alias), encoder(by_alias=by_alias, exclude_unset=True))
 
-    def marked(self, value: object) -> bytes:
+    def marked(self, decode: Callable[[bytes], Any], value: object) -> bytes:
         whole = self.whole(value)
         may_have_models = b"{" in whole and "pydantic" in sys.modules
         if may_have_models:
             with suppress(Exception):  # a model's own serializer may need all fields; `find_change` reports the loss
-                return with_marks(whole, self.only_set(value))
+                return with_marks(value, whole, self.only_set(value), decode)
         return whole
+
+    def marked_inexact(self, decode: Callable[[bytes], Any], value: object) -> bytes:
+        return as_inexact(self.marked(decode, value))
 
 
 class _Library(NamedTuple):
@@ -70,8 +75,13 @@ class ValueType:
         self._exact_types = {one for one in (bool, int, str) if kind in (one, Any)}
         """Values of these types are always read back as they were, so they need no check."""
         self._libraries = _libraries_for(kind, self.name)
-        self._encoders = [
-            library.checking(Conversions(dump.marked, self.decode)).encode
+        self._place = Place([kind])
+        self._encoders = self._encoders_for(_Dump.marked)
+        self._last_resorts = self._encoders_for(_Dump.marked_inexact)
+
+    def _encoders_for(self, encode: Callable[..., bytes]) -> list[Callable[[Any], bytes]]:
+        return [
+            library.checking(Conversions(partial(encode, dump, self.decode), self.decode)).encode
             for library in self._libraries
             for dump in library.dumps
         ]
@@ -83,7 +93,15 @@ class ValueType:
 
         if self._takes_any_iterable and _is_only_iterable(value):
             value = list(value)  # type: ignore[call-overload]
-        encodings = _successes(self._encoders, value)
+        try:
+            return self._best_of(self._encoders, value)
+        except Exception:
+            with suppress(Exception):
+                return self._best_of(self._last_resorts, value)
+            raise
+
+    def _best_of(self, encoders: list[Callable[[Any], bytes]], value: object) -> tuple[bytes, Change | None]:
+        encodings = _successes(encoders, value)
         first = next(encodings)
         is_kept_anyway = self._is_plain and type(value) in _SIMPLE_TYPES
         if is_kept_anyway or (change := self._change(value, first)) is None:
@@ -102,8 +120,8 @@ class ValueType:
     def decode(self, stored: bytes) -> Any:
         """The value with this JSON. Raises: whatever a validator raises."""
         if len(self._libraries) == 1:
-            return _load(self._libraries[0], stored)
-        return next(_successes([partial(_load_whole, library) for library in self._libraries], stored))
+            return _load(self._libraries[0], self._place, stored)
+        return next(_successes([partial(_load_whole, library, self._place) for library in self._libraries], stored))
 
     def dropped_field(self, stored: bytes, value: object) -> str | None:
         """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""
@@ -117,7 +135,7 @@ class ValueType:
                 if encoded == stored:
                     return None
                 kept.append(msgspec.json.decode(encoded))
-        return find_dropped_field(msgspec.json.decode(without_unset(stored)), kept)
+        return find_dropped_field(set_part(stored), kept)
 
 
 def _is_only_iterable(value: object) -> bool:
@@ -139,13 +157,13 @@ def _successes(calls: list[Callable[[Any], T]], argument: object) -> Iterator[T]
         raise errors[0]
 
 
-def _load(library: _Library, stored: bytes) -> Any:
-    return decode_marked(stored, library.load, library.dumps[0].whole)
+def _load(library: _Library, place: Place, stored: bytes) -> Any:
+    return decode_marked(stored, place, library.load, library.dumps[0].whole)
 
 
-def _load_whole(library: _Library, stored: bytes) -> Any:
+def _load_whole(library: _Library, place: Place, stored: bytes) -> Any:
     """For a missing field of a pydantic dataclass, msgspec uses the `Field` itself, which encoding then refuses."""
-    value = _load(library, stored)
+    value = _load(library, place, stored)
     library.dumps[0].whole(value)
     return value
 

@@ -1,0 +1,214 @@
+"""Matches the parts of a value's JSON with the parts of that value, or with the fields that its type declares."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import is_dataclass
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+
+import msgspec
+
+from logmq.api.arguments.json_losses import fields_of, is_equal
+from logmq.api.task_queue.annotations import field_types, is_declared_in_full
+
+_EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)
+"""As default factories, these are only another way to write a constant."""
+
+
+def has_factory(field: Any) -> bool:
+    """Whether the application's code makes the default of a field of a pydantic model."""
+    return field.default_factory is not None and field.default_factory not in _EMPTY_COLLECTIONS
+
+
+# -- values ------------------------------------------------------------------------------------------------------------
+
+
+class Part(NamedTuple):
+    """A part of a value, with its key or index in the value's JSON."""
+
+    key: Any
+    value: Any
+    model: Any = None
+    """The pydantic model of which it is the field `name`, if there is one."""
+    name: str = ""
+
+    @property
+    def field(self) -> Any:
+        """The `FieldInfo` in its model."""
+        return type(self.model).model_fields[self.name]
+
+    @property
+    def is_unset(self) -> bool:
+        """Whether it is a model's field that was not set."""
+        return self.model is not None and self.name not in self.model.model_fields_set
+
+    @property
+    def is_constant_default(self) -> bool:
+        """Whether its field has a constant default, which is equal to it."""
+        field = self.field
+        if has_factory(field):
+            return False
+        default = field.default if field.default_factory is None else field.default_factory()
+        return self.value is default or is_equal(self.value, default)
+
+
+def without_root(value: Any) -> Any:
+    """A `RootModel` has the JSON of its content."""
+    while getattr(value, "__pydantic_root_model__", False):
+        value = value.root
+    return value
+
+
+def parts_of(value: Any, tree: Any) -> Iterator[Part]:
+    """Those parts of a value that its decoded JSON has. The items of a collection must be in the same order."""
+    if not isinstance(tree, dict | list):
+        return
+
+    value = without_root(value)
+    if isinstance(value, Mapping | list | tuple | deque | Set):
+        if len(value) == len(tree):
+            keys = list(tree) if isinstance(tree, dict) else range(len(tree))
+            yield from map(Part, keys, value.values() if isinstance(value, Mapping) else value)
+    elif isinstance(tree, dict):
+        yield from _stored_fields(value, tree)
+    elif isinstance(value, msgspec.Struct):  # with `array_like`
+        first = 0 if value.__struct_config__.tag is None else 1
+        yield from map(Part, range(first, len(tree)), msgspec.structs.astuple(value))
+
+
+def _stored_fields(value: Any, tree: dict[str, Any]) -> Iterator[Part]:
+    owner = type(value)
+    model_fields = getattr(owner, "model_fields", ())
+    aliases = _aliases_of(owner)
+    for name, part in (fields_of(value) or {}).items():
+        key = aliases[name] if aliases.get(name) in tree else name
+        if key in tree:
+            yield Part(key, part, value if name in model_fields else None, name)
+
+
+def _aliases_of(owner: Any) -> dict[str, str]:
+    """The names under which fields are written, at least of those that are renamed."""
+    if issubclass(owner, msgspec.Struct):
+        return dict(zip(owner.__struct_fields__, owner.__struct_encode_fields__, strict=True))
+    fields = getattr(owner, "model_fields", {})
+    return {name: field.serialization_alias for name, field in fields.items() if field.serialization_alias}
+
+
+# -- types -------------------------------------------------------------------------------------------------------------
+
+
+class Place:
+    """What the annotations say about one place in a value's JSON. The items of an array have the array's place.
+
+    In a union, several types and fields share a place. Thread-safe: at worst, two threads compute the same thing.
+    """
+
+    def __init__(self, kinds: Sequence[Any], fields: Sequence[_Field] = (), parent: Place | None = None) -> None:
+        members = _with_members(kinds)
+        self._objects = list(filter(_is_object, members))
+        self._parent = parent
+        self._by_key: dict[str, Place] | None = None
+        self._of_values: Place | None = None
+
+        self.has_sets = any(_is_subclass(kind, Set) for kind in members)
+        self.alias = next((one.alias for one in fields), None)
+        """The name under which its field is usually written."""
+        of_models = [one for one in fields if one.info is not None]
+        self.has_factory = any(has_factory(one.info) for one in of_models)
+        self.defaults_to_none = any(one.info.default is None for one in of_models)
+        self.is_exact = all(is_declared_in_full(one.info.annotation) and not _has_serializer(one) for one in of_models)
+        """Whether the annotation alone decides on the JSON, and on what is made of that."""
+
+    def at(self, key: str) -> Place:
+        """The place under a key of an object that is here."""
+        if (place := self._fields().get(key)) is not None:
+            return place
+        if self._of_values is None:
+            self._of_values = Place([get_args(kind)[-1] for kind in self._objects if get_args(kind)], parent=self)
+        return self._of_values
+
+    def forbids(self, key: str) -> bool:
+        """Whether a model that is here refuses this key, and no other class has it."""
+        if key in self._fields():
+            return False
+        return any(getattr(kind, "model_config", {}).get("extra") == "forbid" for kind in self._objects)
+
+    def _fields(self) -> dict[str, Place]:
+        if self._by_key is None:
+            same = self._parent  # a recursive type reuses its places, or there would be no end of them
+            while same is not None and same._objects != self._objects:
+                same = same._parent
+            self._by_key = self._new_fields() if same is None else same._fields()
+        return self._by_key
+
+    def _new_fields(self) -> dict[str, Place]:
+        kinds = defaultdict[str, list[Any]](list)
+        fields = defaultdict[str, list[_Field]](list)
+        for kind in self._objects:
+            owner = get_origin(kind) or kind
+            aliases = _aliases_of(owner)
+            for name, annotation in field_types(owner).items():
+                field = _Field(owner, name, aliases.get(name, name), getattr(owner, "model_fields", {}).get(name))
+                for key in {name, field.alias}:
+                    kinds[key] += [annotation, *get_args(kind)]  # the annotation may name a type parameter
+                    fields[key].append(field)
+        return {key: Place(kinds[key], fields[key], self) for key in fields}
+
+
+class _Field(NamedTuple):
+    owner: Any
+    name: str
+    alias: str
+    info: Any
+    """The `FieldInfo`, if the owner is a pydantic model."""
+
+
+def _with_members(kinds: Sequence[Any]) -> list[Any]:
+    found = list(kinds)
+    for kind in found:  # the list grows
+        if not _is_object(kind):
+            found += [member for member in _members_of(kind) if member not in found]
+    return found
+
+
+def _is_subclass(kind: Any, base: Any) -> bool:
+    owner = get_origin(kind) or kind
+    return isinstance(owner, type) and issubclass(owner, base)
+
+
+def _is_object(kind: Any) -> bool:
+    """Whether the JSON of a type is an object."""
+    owner = get_origin(kind) or kind
+    if not isinstance(owner, type) or getattr(owner, "__pydantic_root_model__", False):
+        return False
+    if issubclass(owner, msgspec.Struct):
+        return not owner.__struct_config__.array_like
+    has_fields = is_dataclass(owner) or hasattr(owner, "model_fields") or hasattr(owner, "__attrs_attrs__")
+    return has_fields or issubclass(owner, Mapping)
+
+
+def _members_of(kind: Any) -> tuple[Any, ...]:
+    """The types that share their place with a union, an array, an alias or another wrapper."""
+    origin = get_origin(kind)
+    if origin is Literal:
+        return ()
+    if origin is Annotated:
+        return get_args(kind)[:1]
+    if isinstance(kind, TypeVar):
+        return (kind.__bound__, *kind.__constraints__)
+    if isinstance(kind, type) and (issubclass(kind, tuple | msgspec.Struct) or hasattr(kind, "model_fields")):
+        return tuple(field_types(kind).values())
+    wrapped = [getattr(kind, name) for name in ("__value__", "__supertype__") if hasattr(kind, name)]
+    return (*wrapped, *get_args(kind))
+
+
+def _has_serializer(field: _Field) -> bool:
+    from pydantic import PlainSerializer, WrapSerializer  # noqa: PLC0415 - it is optional
+
+    decorators = field.owner.__pydantic_decorators__
+    if decorators.model_serializers:
+        return True
+    if any({field.name, "*"}.intersection(one.info.fields) for one in decorators.field_serializers.values()):
+        return True
+    return any(isinstance(one, PlainSerializer | WrapSerializer) for one in field.info.metadata)

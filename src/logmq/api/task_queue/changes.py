@@ -32,7 +32,7 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     If the type `is_declared` in full, the task has asked for that form, so a subclass of `str` may become a `str`, and
     a tuple a list.
     """
-    if _is_builtin(sent) and is_equal(sent, arrived):
+    if is_builtin(sent) and is_equal(sent, arrived):
         return None
 
     sent = native(sent)
@@ -87,7 +87,7 @@ def _is_list_like(value: object, other: list[Any]) -> bool:
     return isinstance(value, list) and len(value) == len(other)
 
 
-def _is_builtin(value: Any) -> bool:
+def is_builtin(value: Any) -> bool:
     """Whether a value consists of built-in types, without subclasses. `marshal` checks that many times faster."""
     try:
         marshal.dumps(value)

@@ -6,17 +6,14 @@ workers of every release.
 
 from __future__ import annotations
 
-import hashlib
-import os
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 from uuid import UUID
 
-import msgspec
-
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
+from logmq.api.task_queue.keys import key_of
 from logmq.arguments import checked
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX
 from logmq.log_relay import logger
@@ -24,11 +21,10 @@ from logmq.records import job_headers
 from logmq.wire.job_records import as_uuid
 
 if TYPE_CHECKING:
+    from logmq.api.task_queue.messages import Call
     from logmq.api.task_queue.middleware import TaskCall
 
 _log = logger("logmq.jobs")
-
-_KEY_SIZE = 16
 
 
 class _HasUuid(Protocol):
@@ -75,8 +71,11 @@ class JobConditions(NamedTuple):
         """Whether the jobs are unique or exclusive."""
         return bool(self.unique or self.exclusive)
 
-    def headers(self, call: TaskCall) -> _Headers:
-        """The job headers for a call. Raises: TypeError, and whatever the function for a key raises."""
+    def headers(self, call: TaskCall, stored: Call | None = None) -> _Headers:
+        """The job headers for a call, whose arguments are `stored` if it has any.
+
+        Raises: TypeError, and whatever the function for a key raises.
+        """
         headers: _Headers = []
         if self.after:
             headers.append((job_headers.AFTER, self.after))
@@ -87,8 +86,8 @@ class JobConditions(NamedTuple):
 
         if self.unique is True and call.headers:
             _warn_once_of_headers(call.task)
-        unique = _key_of(self.unique, call)
-        exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call)
+        unique = _key_of(self.unique, call, stored)
+        exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
         return headers + [(name, key) for name, key in keys if key is not None]
 
@@ -131,38 +130,20 @@ def _checked_rule(rule: KeyRule, name: str) -> KeyRule:
     return rule
 
 
-def _key_of(rule: KeyRule | None, call: TaskCall) -> bytes | None:
-    """A hash, so that keys of any size take little room. Its input is stored data: jobs of two releases must agree."""
+def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> bytes | None:
     if rule is None or rule is False:
         return None
-    if rule is True:
-        key: object = call.arguments
-    else:
+    if rule is not True:
         key = rule if isinstance(rule, str) else rule(call)
+    elif stored is None or call._task._options.is_remote:  # only its worker knows the types of a remote task
+        key = call.arguments
+    else:
+        key = call._task._signature.key_input(call._args, call._kwargs, stored)
     try:
-        plain = msgspec.to_builtins(key, order="sorted", str_keys=True, enc_hook=_as_plain)
-        encoded = msgspec.json.encode(_with_integers(plain))
+        return key_of(key)
     except (TypeError, RecursionError) as error:
         remedy = "give unique= or exclusive= a function that returns strings, numbers, or a tuple of them"
         raise TypeError(f"cannot make a key for task {call.task}: {error}; {remedy}") from None
-    return hashlib.blake2b(encoded, digest_size=_KEY_SIZE).hexdigest().encode()
-
-
-def _with_integers(value: object) -> object:
-    """1.0 is the same key as 1."""
-    if isinstance(value, dict):
-        return {name: _with_integers(item) for name, item in value.items()}
-    if isinstance(value, list | tuple):
-        return list(map(_with_integers, value))
-    return int(value) if isinstance(value, float) and value.is_integer() else value
-
-
-def _as_plain(value: Any) -> object:
-    if isinstance(value, os.PathLike):
-        return os.fspath(value)
-    if hasattr(value, "model_dump"):
-        return value.model_dump(mode="json")
-    raise TypeError(f"it has a value of the type {type(value).__name__}")
 
 
 @cache

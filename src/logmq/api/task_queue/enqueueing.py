@@ -81,7 +81,7 @@ def enqueueing(log: TaskClient, calls: Sequence[BoundTask[Any]]) -> AbstractCont
         if own_headers := one._task._sending.own_headers:
             message.headers.extend(header_bytes(own_headers))
         if (conditions := one._task._conditions) != NO_CONDITIONS:
-            message.headers.extend(conditions.headers(_visible_call(one, message)))
+            message.headers.extend(conditions.headers(_visible_call(one, message), one._call))
     return nullcontext(messages)
 
 
@@ -96,9 +96,9 @@ def _within_middleware(
             for middleware in log._tasks.middleware:
                 if (block := middleware.enqueueing(visible_calls)) is not None:
                     stack.enter_context(block)
-            for call, message in zip(visible_calls, messages, strict=True):
+            for one, call, message in zip(calls, visible_calls, messages, strict=True):
                 message.headers.extend(header_bytes(checked_headers(call.headers)))
-                message.headers.extend(call._task._conditions.headers(call))
+                message.headers.extend(call._task._conditions.headers(call, one._call))
             yield messages
         except BaseException as error:
             failure = error

@@ -9,8 +9,9 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of, is_equal
+from logmq.api.arguments.json_losses import fields_of
 from logmq.api.task_queue.annotations import field_types, is_declared_in_full
+from logmq.api.task_queue.changes import is_exact_copy
 
 _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)
 """As default factories, these are only another way to write a constant."""
@@ -44,13 +45,18 @@ class Part(NamedTuple):
         return self.model is not None and self.name not in self.model.model_fields_set
 
     @property
+    def default(self) -> Any:
+        """The default of its field, which must not have a factory of the application."""
+        field = self.field
+        return field.default if field.default_factory is None else field.default_factory()
+
+    @property
     def is_constant_default(self) -> bool:
         """Whether its field has a constant default, which is equal to it."""
-        field = self.field
-        if has_factory(field):
+        if has_factory(self.field):
             return False
-        default = field.default if field.default_factory is None else field.default_factory()
-        return self.value is default or is_equal(self.value, default)
+        default = self.default
+        return self.value is default or is_exact_copy(default, self.value)
 
 
 def without_root(value: Any) -> Any:
@@ -60,9 +66,19 @@ def without_root(value: Any) -> Any:
     return value
 
 
+def has_set(value: object) -> bool:
+    """Whether a value is a set, or has one at any depth."""
+    if isinstance(value, str | int | float):
+        return False
+    if isinstance(value, list | tuple):
+        return any(map(has_set, value))
+    parts = value if isinstance(value, dict) else fields_of(value)
+    return isinstance(value, Set) if parts is None else any(map(has_set, parts.values()))
+
+
 def parts_of(value: Any, tree: Any) -> Iterator[Part]:
     """Those parts of a value that its decoded JSON has. The items of a collection must be in the same order."""
-    if not isinstance(tree, dict | list):
+    if not isinstance(tree, dict | list | tuple):
         return
 
     value = without_root(value)

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from msgspec import Raw
 
 from logmq.api.task_queue.annotations import resolved, signature_of
+from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.messages import Call
 from logmq.api.task_queue.options import TaskOptions
 from logmq.api.task_queue.values import ValueType
@@ -92,6 +93,18 @@ class TaskSignature:
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return bound.arguments
+
+    def key_input(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> dict[str, Any]:
+        """As `by_name`, with values whose keys are the same if the task gets equal arguments. `call` has their JSON."""
+        positional = list(zip(args, call.args, strict=True))
+        named = {name: (value, call.kwargs[name]) for name, value in kwargs.items()}
+        return self.by_name(*self._convert(self._key_input, positional, named))
+
+    def _key_input(self, parameter: str, argument: tuple[object, Raw]) -> object:
+        sent, raw = argument
+        stored = bytes(raw)
+        default = self._signature.parameters[parameter].default
+        return argument_input(self._types[parameter].as_received(sent, stored), stored, default)
 
     def encode_result(self, value: object) -> Raw:
         """Check and encode a return value. Raises: TypeError."""

@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of
+from logmq.api.arguments.json_losses import fields_of, is_equal
 from logmq.api.arguments.json_values import Conversions, contains, json_decoder, json_encoder, refusing_losses
 from logmq.api.task_queue import annotations as kinds
 from logmq.api.task_queue.changes import Change, find_change, find_dropped_field
-from logmq.api.task_queue.fields import Place
+from logmq.api.task_queue.fields import Place, has_set
 from logmq.api.task_queue.marked_json import set_part
 from logmq.api.task_queue.unset_fields import as_inexact, decode_marked, with_marks
 
@@ -122,6 +122,19 @@ class ValueType:
         if len(self._libraries) == 1:
             return _load(self._libraries[0], self._place, stored)
         return next(_successes([partial(_load_whole, library, self._place) for library in self._libraries], stored))
+
+    def as_received(self, sent: object, stored: bytes) -> object:
+        """What a task gets for a value with this JSON; or that value itself, if chance has a part in what it gets.
+
+        That is so for a set that arrives as a list, and for a dict that a model completes with its factories.
+        """
+        if type(sent) in self._exact_types:
+            return sent
+        received = self.decode(stored)
+        with suppress(Exception):  # the user's classes may refuse to be compared
+            if is_equal(sent, received) or (not has_set(sent) and is_equal(received, self.decode(stored))):
+                return received
+        return sent
 
     def dropped_field(self, stored: bytes, value: object) -> str | None:
         """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""

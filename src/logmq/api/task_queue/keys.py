@@ -1,0 +1,150 @@
+"""The keys of unique and exclusive jobs. Equal values have the same key, in every process.
+
+A key is a hash, so that it takes little room. Its input is stored data, since the jobs of two releases must agree: JSON
+with sorted objects and sets. A difference that JSON would hide is written as `{"\\u0000<remark>": value}`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import os
+from collections.abc import Set
+from contextlib import suppress
+from inspect import Parameter
+from math import isfinite
+from typing import Any
+
+import msgspec
+
+from logmq.api.arguments.json_losses import is_equal
+from logmq.api.task_queue.changes import find_change, is_builtin
+from logmq.api.task_queue.fields import Part, has_factory, has_set, parts_of, without_root
+
+_KEY_SIZE = 16
+_NO_FORM = (TypeError, ValueError, RecursionError)
+_CONTAINERS = (dict, list, tuple)
+_EXACT_TYPES = frozenset({type(None), bool, int, str})
+
+
+def key_of(value: object) -> bytes:
+    """The key of a value. Raises: TypeError, RecursionError."""
+    encoded = msgspec.json.encode(_canonical_form(value))
+    return hashlib.blake2b(encoded, digest_size=_KEY_SIZE).hexdigest().encode()
+
+
+def argument_input(received: object, stored: bytes, default: object) -> object:
+    """What stands for an argument within the value for `key_of`. `default` is that of its parameter."""
+    has_plain_default = default is Parameter.empty or type(default) in _EXACT_TYPES
+    if has_plain_default and type(received) in _EXACT_TYPES:
+        return received
+
+    try:
+        form = _canonical_form(received)
+    except _NO_FORM:  # only its annotation knows how to encode it, as with `HttpUrl`
+        form = _canonical(msgspec.json.decode(stored), received)
+
+    # A default does not go through JSON, so the task can tell `Color.RED` from the argument "red".
+    if _have_same_form(default, received) and _differs_from(default, received):
+        return _with_remark("given", form)
+    return form
+
+
+def _differs_from(default: object, received: object) -> bool:
+    """A tuple as the default of a sequence does not differ from the list that arrives for it."""
+    with suppress(Exception):  # the user's classes may refuse to be compared
+        return not is_equal(default, received) and find_change(default, received, is_declared=True) is not None
+    return True
+
+
+def _have_same_form(default: object, value: object) -> bool:
+    try:
+        return bool(_canonical_form(default) == _canonical_form(value))
+    except _NO_FORM:  # as for a sentinel, or for no default
+        return False
+
+
+def _canonical_form(value: object) -> Any:
+    """Built-in values that are the same for equal values. Raises: TypeError, RecursionError."""
+    plain = _to_builtins(value)
+    is_plain_json = is_builtin(value) and is_equal(plain, value)  # which has nothing more to tell
+    return _canonical(plain, None if is_plain_json else value)
+
+
+def _with_remark(remark: str, value: object) -> object:
+    """Something whose key is not that of `value`."""
+    return {f"\0{remark}": value}
+
+
+def _to_builtins(value: object) -> Any:
+    return msgspec.to_builtins(value, str_keys=True, enc_hook=_as_plain)
+
+
+def _as_plain(value: Any) -> object:
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if hasattr(value, "model_dump"):
+        return value.model_dump(mode="json")
+    raise TypeError(f"it has a value of the type {type(value).__name__}")
+
+
+def _canonical(plain: Any, value: object) -> Any:
+    """The canonical form of the built-in values `plain`, which stand for `value`, if that is known."""
+    if isinstance(plain, float):
+        return _number(plain)
+    if not isinstance(plain, _CONTAINERS):
+        return plain
+
+    if value is None and isinstance(plain, dict):
+        return {key: _canonical(plain[key], None) for key in sorted(plain)}
+    if value is None:
+        return [_canonical(item, None) for item in plain]
+
+    if isinstance(plain, dict):
+        plain = _omitted_defaults(value) | plain
+    parts = {part.key: part for part in parts_of(value, plain)}
+    if isinstance(plain, dict):
+        return {key: _part(plain[key], parts.get(key)) for key in sorted(plain)}
+    items = [_part(item, parts.get(index)) for index, item in enumerate(plain)]
+    value = without_root(value)
+    return _sorted(items, value) if isinstance(value, Set) else items
+
+
+def _omitted_defaults(value: object) -> dict[str, Any]:
+    """When msgspec decodes a dataclass, it leaves the defaults in the class, where its encoder does not look."""
+    if not dataclasses.is_dataclass(value) or not hasattr(value, "__dict__"):
+        return {}
+    names = [field.name for field in dataclasses.fields(value) if field.init and field.name not in vars(value)]
+    return {name: _to_builtins(getattr(value, name)) for name in names}
+
+
+def _number(number: float) -> object:
+    """1.0 is the same key as 1. JSON would write infinity as null."""
+    if not isfinite(number):
+        return _with_remark("float", str(number))
+    return int(number) if number.is_integer() else number
+
+
+def _part(plain: Any, part: Part | None) -> object:
+    if part is None:
+        return _canonical(plain, None)
+
+    canonical = _canonical(plain, part.value)
+    if part.model is None or part.is_unset == _looks_unset(part):
+        return canonical
+    return _with_remark("unset" if part.is_unset else "set", canonical)
+
+
+def _looks_unset(part: Part) -> bool:
+    """Whether a field with this value is usually unset. The usual case has no remark, and so the key of 0.2.0."""
+    if has_factory(part.field):
+        return getattr(part.value, "model_fields_set", None) == set()
+    return part.is_constant_default or _have_same_form(part.default, part.value)
+
+
+def _sorted(items: list[Any], members: Set[Any]) -> Any:
+    """The items of a set in the order of its members if they have one, and otherwise in that of their JSON."""
+    if not has_set(list(members)):  # sorting does not fail for sets, but `<` only finds subsets
+        with suppress(TypeError):
+            return _canonical_form(sorted(members))
+    return sorted(items, key=msgspec.json.encode)

@@ -1,0 +1,157 @@
+"""Two calls have the same unique and exclusive keys if, and only if, the task gets equal arguments."""
+
+import dataclasses
+import enum
+import math
+from collections.abc import Iterable, Sequence
+from datetime import date
+from decimal import Decimal
+from pathlib import PurePosixPath
+from typing import Any
+from uuid import UUID, uuid4
+
+import msgspec
+import pytest
+from pydantic import BaseModel, Field, HttpUrl
+
+import logmq
+from logmq.api.task_queue.enqueueing import BoundTask, enqueueing
+from logmq.records.job_headers import EXCLUSIVE
+
+NOTHING = object()
+
+
+class Color(enum.Enum):
+    RED = "red"
+    GREEN = "green"
+
+
+class Patch(BaseModel):
+    name: str | None = Field(None, alias="Name")
+    shelves: set[int] = Field(default_factory=set)
+
+
+class Order(BaseModel):
+    id: UUID = Field(default_factory=uuid4)
+    patch: Patch = Field(default_factory=Patch)
+
+
+class Query(BaseModel, use_enum_values=True):
+    color: Color = Color.RED
+    states: list[str] = Field(default_factory=lambda: ["open"])
+
+
+@dataclasses.dataclass
+class Page:
+    size: int = 10
+    patch: Patch | None = None
+
+
+class Event(msgspec.Struct, tag=True, rename="camel"):
+    user_id: int
+    amounts: set[Decimal]
+
+
+def key(kind, value, default=NOTHING, **options):
+    def function(value): ...
+
+    function.__annotations__ = {"value": kind}
+    function.__defaults__ = None if default is NOTHING else (default,)
+    with logmq.Client("127.0.0.1:1") as mq:  # which is never asked
+        call = BoundTask(mq.task(function, **(options or {"unique": True})), [] if value is NOTHING else [value], {})
+        with enqueueing(mq, [call]) as (message,):
+            return dict(message.headers)[EXCLUSIVE].decode()
+
+
+@pytest.mark.parametrize("options", [{"unique": True}, {"exclusive": True}, {"unique": lambda call: call.arguments}])
+@pytest.mark.parametrize(
+    ("kind", "one", "other"),
+    [
+        (Patch, Patch(), Patch(Name=None)),
+        (Patch, Patch(), Patch(shelves=set())),
+        (Query, Query(), Query(states=["open"])),
+        (Order, Order(id=UUID(int=1)), Order(id=UUID(int=1), patch=Patch())),
+        (dict[int, tuple[Page]], {1: (Page(patch=Patch()),)}, {1: (Page(patch=Patch(Name=None)),)}),
+        (Query, Query(), Query(color=Color.RED)),
+        (Any, 1, True),
+        (Any, [1, 2], [2, 1]),
+    ],
+)
+def test_arguments_that_differ_have_different_keys(kind, one, other, options):
+    assert key(kind, one, **options) != key(kind, other, **options)
+
+
+@pytest.mark.parametrize(
+    ("kind", "one", "other"),
+    [
+        (Patch, Patch(shelves=[0, 8]), Patch(shelves=[8, 0])),  # these collide, so a set keeps their order
+        (Any, {0, 8}, {8, 0}),
+        (set[int], [2, 1], {1, 2}),
+        (set[Color], ["red", "green"], {Color.GREEN, Color.RED}),
+        (set[frozenset[int]], [[1], [2], [3], [4]], [[4], [3], [2], [1]]),
+        (Iterable[int], range(2), [0, 1]),
+        (list[Page], [{}], [Page()]),
+        (list[Order], [{}], [{}]),
+        (list[UUID], [UUID(int=10).hex], [UUID(int=10)]),
+        (Any, Query(), Query(states=["open"])),  # both arrive as the same dict
+        (Any, {1: 2.0, "a": ()}, {"a": [], "1": 2}),
+        (HttpUrl, "https://EXAMPLE.com", HttpUrl("https://example.com/")),
+    ],
+)
+def test_arguments_that_arrive_equal_have_the_same_key(kind, one, other):
+    assert key(kind, one) == key(kind, other)
+
+
+def test_a_class_may_compare_itself_only_with_its_own_kind():
+    class User(BaseModel):
+        id: int
+        boss: "User | None" = None
+
+        def __eq__(self, other):
+            return self.id == other.id
+
+        __hash__ = None
+
+    assert key(User, User(id=1, boss=User(id=2))) != key(User, User(id=1))
+
+
+def test_set_fields_count_beside_a_type_that_only_pydantic_can_encode():
+    url = HttpUrl("https://example.com/")
+    assert key(tuple[HttpUrl, Patch], (url, Patch())) != key(tuple[HttpUrl, Patch], (url, Patch(Name=None)))
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "given", "is_same"),
+    [
+        (Color, Color.RED, Color.RED, True),
+        (float, 1, 1.0, True),
+        (Sequence[int], (), (), True),
+        (Patch, Patch(), Patch(), True),
+        (Patch, Patch(), Patch(Name=None), False),
+        (Any, Color.RED, "red", False),
+        (float | None, math.inf, None, False),
+    ],
+)
+def test_a_default_counts_as_the_task_gets_it(kind, default, given, is_same):
+    assert (key(kind, NOTHING, default) == key(kind, given, default)) is is_same
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "expected"),
+    [
+        (str, "é", "9a430a3d9c6fd03ace8e36dfc97fb4ec"),
+        (float, 2.0, "a2370af8163160ca3befe054422dcde4"),
+        (bytes, b"a", "2f641cfe82c9088f1c22db2f93aa485d"),
+        (Any, {"b": [1.5, None, True], "a": {10, 9}}, "fc0c1d9ee946371621af0a2543593abb"),
+        (dict[int, date], {10: date(2030, 1, 2), 9: date.min}, "f03ff987099f73d87a1c268fecc467d0"),
+        (tuple[Color, PurePosixPath], (Color.RED, PurePosixPath("a")), "e98bd43d974adb6d9761409d2039ae83"),
+        (Page, Page(), "369576bd99f3f4fe67691b1744316de4"),
+        (Event, Event(7, {Decimal(10), Decimal(9)}), "3df45dfd170732c56ed9fe23e8d4cc67"),
+        (Patch, Patch(), "48ee859f87bc680c3d97c367772f54c4"),
+        (Patch, Patch(Name="Ada", shelves={1, 2}), "fc58d49bd139b97ea04f3c76fb4c76a9"),
+        (Order, Order(id=UUID(int=1)), "57527eef6f067a6f15a66bb481b5b75a"),
+    ],
+)
+def test_ordinary_calls_have_the_keys_of_release_0_2_0(kind, value, expected):
+    """Otherwise exclusive jobs could run at the same time during a deployment."""
+    assert key(kind, value) == expected

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from threading import Lock
 from typing import Protocol
 
 from logmq.errors import InvalidTimestamp, KeyMissing, LogMQError, MessageTooLarge, ValuesOnly
@@ -17,6 +18,8 @@ WARNINGS_MAX = 20
 
 _warned: dict[str, int] = {}
 """When there was a warning about a topic."""
+_warned_lock = Lock()
+"""Large batches, and the messages for an embedded broker, are checked outside the event loop."""
 
 
 class Fields(Protocol):
@@ -91,12 +94,13 @@ def check_times(topic: TopicMetadata, first_ms: int, latest_ms: int, now_ms: int
 
 
 def _warn(topic: str, latest_ms: int, retention_ms: int, now_ms: int) -> None:
-    if topic in _warned or len(_warned) >= WARNINGS_MAX:
-        for name in [name for name, ms in _warned.items() if abs(now_ms - ms) >= WARNING_INTERVAL_MS]:
-            del _warned[name]
+    with _warned_lock:
         if topic in _warned or len(_warned) >= WARNINGS_MAX:
-            return
-    _warned[topic] = now_ms
+            for name in [name for name, ms in _warned.items() if abs(now_ms - ms) >= WARNING_INTERVAL_MS]:
+                del _warned[name]
+            if topic in _warned or len(_warned) >= WARNINGS_MAX:
+                return
+        _warned[topic] = now_ms
     _log.warning(
         "records have timestamps older than retention.ms and will be deleted soon; fix them or raise retention.ms",
         extra={"topic": topic, "timestamp_ms": latest_ms, "retention_ms": retention_ms},

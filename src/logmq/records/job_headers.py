@@ -8,7 +8,8 @@ logmq-job-priority   a whole number from -100 to 100. Ready jobs with a higher o
 
 These set conditions for the start of a job:
 
-logmq-job-expires         the job is dropped unless it has started by this time, or this long after it was due
+logmq-job-expires         the job is dropped unless it has started by this time, or this long after it was due. If it is
+                          due at once, the broker replaces a duration with the time
 logmq-job-after           the uuids of its parents, separated by commas. It waits until all of them are done
 logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
@@ -192,6 +193,17 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
 
 
+def with_times(headers: Headers, now_ms: int) -> Headers:
+    """As `with_due_time`, and no duration is left that would count from the producer's timestamp."""
+    headers = with_due_time(headers, now_ms)
+    values = dict(headers)
+    expiry = values.get(EXPIRES)
+    if expiry is None or not _is_duration(expiry) or DUE in values or _DEAD_LETTER in values:
+        return headers
+    time = b"%d" % _parse_expiry(expiry, now_ms)
+    return tuple([(name, time if name == EXPIRES else value) for name, value in headers])
+
+
 def _parse_key(name: str, value: bytes | None) -> bytes:
     if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
         raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
@@ -213,9 +225,12 @@ def _parse_uuids(value: bytes) -> bytes:
     return value
 
 
+def _is_duration(value: bytes) -> bool:
+    return value[-1:].islower() and b":" not in value
+
+
 def _parse_expiry(value: bytes, due_ms: int) -> int:
-    is_duration = value[-1:].islower() and b":" not in value
-    return due_ms + _parse_duration(EXPIRES, value) if is_duration else _parse_time(EXPIRES, value)
+    return due_ms + _parse_duration(EXPIRES, value) if _is_duration(value) else _parse_time(EXPIRES, value)
 
 
 def _parse_priority(value: bytes) -> int:

@@ -19,7 +19,7 @@ from logmq.limits import HTTP_BATCH_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import LOG_APPEND_TIME
-from logmq.records.job_headers import with_due_time
+from logmq.records.job_headers import with_times
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append
 
@@ -69,7 +69,7 @@ def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequenc
 
 
 def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> list[Content]:
-    """The records, with due times in place of delays. Raises: RecordRefused."""
+    """The records, with times in place of the durations in their job headers. Raises: RecordRefused."""
     checked = list(contents)
     is_plain = topic.format is Format.PLAIN
     needs_key = topic.settings.is_compacted
@@ -83,7 +83,7 @@ def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> 
                 check_value_only(topic, content, dated=content.timestamp_ms is not None)
             elif keeps_times and content.timestamp_ms is not None:
                 check_times(topic, content.timestamp_ms, content.timestamp_ms, now_ms)
-            if content.headers and (headers := with_due_time(content.headers, now_ms)) is not content.headers:
+            if content.headers and (headers := with_times(content.headers, now_ms)) is not content.headers:
                 checked[number] = replace(content, headers=headers)
         except LogMQError as error:
             raise RecordRefused(error, number) from error

@@ -1,7 +1,7 @@
-"""Job headers in Kafka's record batches: malformed ones are refused, and delays become due times.
+"""Job headers in Kafka's record batches: malformed ones are refused, and durations become times.
 
-A batch is searched as bytes, and decoded only if the name of such a header occurs in it. Only a batch with a delay is
-changed; it keeps its producer, its sequence numbers, its timestamps and its compression. A batch that is
+A batch is searched as bytes, and decoded only if the name of such a header occurs in it. Only a batch with a duration
+is changed; it keeps its producer, its sequence numbers, its timestamps and its compression. A batch that is
 decompressed or decoded here is refused if its records disagree with its header.
 """
 
@@ -20,7 +20,7 @@ from logmq.model import Octets
 from logmq.records import batches
 from logmq.records.batches import BatchHeader, Compression
 from logmq.records.compression import ExpandsTooMuch, compress
-from logmq.records.job_headers import may_have_job_headers, with_due_time
+from logmq.records.job_headers import may_have_job_headers, with_times
 from logmq.records.records import check_count, decode_body, encode_fields
 
 _END_SIZE = 4096
@@ -32,7 +32,7 @@ _STEP_COUNT = 1_000
 def with_due_times(
     data: Octets, found: list[tuple[int, BatchHeader]], now_ms: int, allowance: Allowance, *, has_queues: bool
 ) -> tuple[Octets, list[tuple[int, BatchHeader]]]:
-    """The batches with due times in place of delays, and their positions and headers.
+    """The batches with times in place of durations, and their positions and headers.
 
     Raises: InvalidJobHeader, MalformedRecord, CannotDecompress, TakesLong.
     """
@@ -66,8 +66,8 @@ def _body_with_job_headers(header: BatchHeader, batch: Octets, allowance: Allowa
 
 
 def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
-    """The batch with due times; None if it has no delays."""
-    if all(with_due_time(record.headers, now_ms) is record.headers for record in decode_body(header, body)):
+    """The batch with times; None if it has no durations to replace."""
+    if all(with_times(record.headers, now_ms) is record.headers for record in decode_body(header, body)):
         return None
 
     remaining = decode_body(header, body)
@@ -78,7 +78,7 @@ def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
             encode_fields(
                 [record.key for record in records],
                 [record.value for record in records],
-                [with_due_time(record.headers, now_ms) for record in records],
+                [with_times(record.headers, now_ms) for record in records],
                 [record.timestamp_ms - header.base_timestamp_ms for record in records],
                 range(first, first + len(records)),
             )

@@ -1,0 +1,70 @@
+"""Durations count on the broker's clock, whatever the producer's clock says."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.unit.broker.queues.rig import TOPIC, Rig, on_both_engines_slowly
+
+from logmq.broker.producing import batches
+from logmq.broker.producing.contents import Content
+from logmq.model import TopicPartition
+from logmq.records.batches import Compression
+from logmq.records.job_headers import DEDUP_ID, DELAY, EXPIRES, Headers
+from logmq.records.records import BatchRecord, encode
+from logmq.storage.calls import all_stored
+
+with_wrong_clocks = pytest.mark.parametrize("skew_ms", [-600_000, 600_000])
+JOBS = {
+    b"late": ((EXPIRES, b"20s"),),
+    b"in time": ((EXPIRES, b"90s"),),
+    b"delayed": ((EXPIRES, b"40s"), (DELAY, b"45s")),
+    b"not due": ((DELAY, b"90s"),),
+}
+
+
+async def send_fields(rig: Rig, key: bytes, headers: Headers, skew_ms: int) -> None:
+    await rig.send(Content(b"", key, headers, timestamp_ms=rig.clock.now_ms() + skew_ms))
+
+
+async def send_batch(rig: Rig, key: bytes, headers: Headers, skew_ms: int, value: bytes = b"") -> None:
+    now_ms = rig.clock.now_ms()
+    data = encode([BatchRecord(0, now_ms + skew_ms, key, value, headers)], Compression.ZSTD)
+    encoded = batches.append_of(await rig.broker.topics.find(TOPIC), TopicPartition(TOPIC, 0), data, now_ms)
+    all_stored(await rig.broker.records.append([encoded.append]))
+
+
+async def taken_keys(rig: Rig) -> set[bytes | None]:
+    return {job.record.key for job in await rig.take(9)}
+
+
+@with_wrong_clocks
+@pytest.mark.parametrize("send", [send_fields, send_batch])
+@on_both_engines_slowly
+async def test_delays_and_expiry_count_from_the_arrival(rig: Rig, send, skew_ms: int) -> None:
+    """Even if the queue first sees the jobs much later, after a restart or a failover."""
+    await rig.create()
+    for key, headers in JOBS.items():
+        await send(rig, key, headers, skew_ms)
+    await rig.take(group="other")
+    await rig.restart(crash=True)
+    await asyncio.sleep(50)
+    assert await taken_keys(rig) == {b"in time", b"delayed"}
+
+
+@with_wrong_clocks
+@on_both_engines_slowly
+async def test_the_deduplication_window_holds_between_producers_with_different_clocks(rig: Rig, skew_ms: int) -> None:
+    """In a queue that has no backlog, also after a restart or a failover."""
+    await rig.create()
+    await rig.take()
+    await asyncio.sleep(2)
+    await send_batch(rig, b"first", ((DEDUP_ID, b"a"),), 0)
+    await send_batch(rig, b"second", ((DEDUP_ID, b"a"),), skew_ms)
+    await asyncio.sleep(2)
+    await rig.restart()
+    assert await rig.counts() == (1, 0, 0, 0)
+    await asyncio.sleep(2)
+    await send_batch(rig, b"third", ((DEDUP_ID, b"a"),), skew_ms)
+    assert await taken_keys(rig) == {b"first"}

@@ -154,6 +154,13 @@ def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) 
     return due_ms, None if is_dead_letter else dedup_id, priority or 0
 
 
+def counts_from_arrival(headers: Headers) -> bool:
+    """Whether a record has a delay, or a duration for its expiry and no due time."""
+    values = dict(headers)
+    expires_after = _is_duration(values.get(EXPIRES) or b"") and DUE not in values and _DEAD_LETTER not in values
+    return expires_after or DELAY in values
+
+
 def has_conditions(headers: Iterable[tuple[str, bytes | None]]) -> bool:
     """Whether a record has any header for a condition, valid or not."""
     return any(name in _CONDITIONS for name, _ in headers)
@@ -196,11 +203,9 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
 def with_times(headers: Headers, now_ms: int) -> Headers:
     """As `with_due_time`, and no duration is left that would count from the producer's timestamp."""
     headers = with_due_time(headers, now_ms)
-    values = dict(headers)
-    expiry = values.get(EXPIRES)
-    if expiry is None or not _is_duration(expiry) or DUE in values or _DEAD_LETTER in values:
+    if not counts_from_arrival(headers):
         return headers
-    time = b"%d" % _parse_expiry(expiry, now_ms)
+    time = b"%d" % _parse_expiry(dict(headers)[EXPIRES] or b"", now_ms)
     return tuple([(name, time if name == EXPIRES else value) for name, value in headers])
 
 

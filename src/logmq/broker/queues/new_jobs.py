@@ -37,6 +37,8 @@ class NewJobs:
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
         """Add a job by its headers."""
+        if message.relative_headers:
+            message = message.arrived_at(arrived_ms)
         offset = message.first_offset
         conditions = message.conditions
         due_ms = max(arrived_ms, message.due_ms or 0)

@@ -20,6 +20,8 @@ from logmq.records.compression import CannotDecompress
 from logmq.records.job_headers import (
     NO_CONDITIONS,
     Conditions,
+    Headers,
+    counts_from_arrival,
     may_have_dedup_ids,
     may_have_delays,
     may_have_job_headers,
@@ -97,6 +99,12 @@ class Message(NamedTuple):
     priority: int = 0
     error: str = ""
     conditions: Conditions = NO_CONDITIONS
+    relative_headers: Headers = ()
+    """Its headers, if the broker has not replaced their durations with times when it stored them."""
+
+    def arrived_at(self, arrived_ms: int) -> Message:
+        """The same message, with durations that count from this time and not from the producer's timestamp."""
+        return _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
 
     @property
     def next_offset(self) -> int:
@@ -282,4 +290,6 @@ def _message(record: BatchRecord) -> Message:
     except InvalidJobHeader as error:
         return Message(record.offset, sent_ms, None, error=str(error))
     due_ms = due_ms and min(due_ms, _DUE_MAX_MS)
-    return Message(record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions)
+    has_times = due_ms or conditions.expires_ms
+    relative_headers = record.headers if has_times and counts_from_arrival(record.headers) else ()
+    return Message(record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers)

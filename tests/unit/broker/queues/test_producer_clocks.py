@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.unit.broker.queues.rig import TOPIC, Rig, on_both_engines_slowly
+from tests.unit.broker.queues.rig import TOPIC, Rig, on_both_engines_slowly, on_one_broker
 
 from logmq.broker.producing import batches
 from logmq.broker.producing.contents import Content
@@ -68,3 +68,16 @@ async def test_the_deduplication_window_holds_between_producers_with_different_c
     await asyncio.sleep(2)
     await send_batch(rig, b"third", ((DEDUP_ID, b"a"),), skew_ms)
     assert await taken_keys(rig) == {b"first"}
+
+
+@with_wrong_clocks
+@on_one_broker
+async def test_the_same_holds_in_a_batch_that_expands_too_much_to_be_checked(rig: Rig, skew_ms: int) -> None:
+    """Its durations are stored as they are, and the queue knows when it has arrived."""
+    await rig.create()
+    await rig.take()
+    await asyncio.sleep(2)
+    for key, headers in JOBS.items():
+        await send_batch(rig, key, headers, skew_ms, bytes(100_000))
+    await asyncio.sleep(50)
+    assert await taken_keys(rig) == {b"in time", b"delayed"}

@@ -7,9 +7,13 @@ task.py          `Task` and `AsyncTask`, which enqueue calls
 clients.py       what tasks need of a client
 options.py       the arguments of the decorator
 signature.py     converts arguments and return values by their annotations
+unset_fields.py  keeps which fields of pydantic's models were set
+marked_json.py   the JSON that says so
+fields.py        matches JSON with the fields of a value or a type
 middleware.py    `Middleware`, the application's code around enqueueing and running
 enqueueing.py    makes messages of calls, within the middleware; `enqueue_many`
 conditions.py    `after`, `unique`, `exclusive` and `expires`, as job headers
+keys.py          the keys for `unique` and `exclusive`
 parents.py       the jobs that the running job has waited for
 messages.py      the JSON of a job
 jobs.py          `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling

@@ -3,7 +3,7 @@
 import dataclasses
 import itertools
 import json
-from collections import defaultdict
+from collections import defaultdict, deque
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -83,6 +83,8 @@ def seen(value):
         parts = seen(msgspec.structs.astuple(value))
     elif isinstance(value, dict):
         parts = {key: seen(part) for key, part in value.items()}
+    elif isinstance(value, deque):
+        parts = repr(value)
     elif isinstance(value, frozenset):
         parts = seen(sorted(value, key=repr))
     else:
@@ -168,6 +170,7 @@ NO_INPUT = [
     (list[str], Field(default_factory=list, min_length=1)),
     (int, Field(default_factory=lambda: 0, gt=0)),
     (SecretStr, Field(default_factory=lambda: SecretStr("from the environment"))),
+    (deque[int], Field(default_factory=lambda: deque(maxlen=3))),
     (Any, Field(default_factory=lambda: (1, 2))),
     (dict[str, list[int]], Field(default_factory=lambda: defaultdict(list))),
     (Annotated[int, pydantic.AfterValidator(lambda number: number * 100)], Field(default_factory=lambda: 5)),
@@ -205,6 +208,18 @@ def test_a_validator_may_count_the_fields_that_were_set(written):
             return self
 
     assert seen(ValueType(Filter).decode(written(store(Filter(name="a"))))) == seen(Filter(name="a"))
+
+
+@with_both_marks
+def test_a_model_may_note_in_a_private_attribute_whether_a_field_was_set(written):
+    class Filter(BaseModel):
+        states: list[str] = Field(default_factory=lambda: ["open"])
+        _is_custom: bool
+
+        def model_post_init(self, _):
+            self._is_custom = "states" in self.model_fields_set
+
+    assert not ValueType(Filter).decode(written(store(Filter())))._is_custom
 
 
 def test_a_model_that_was_added_to_a_default_keeps_its_own_unset_fields():

@@ -24,6 +24,8 @@ class Change(NamedTuple):
 
     path: str
     what: str
+    is_hidden: bool = False
+    """Whether it is in what a model keeps beside its fields: which of them were set, or a private attribute."""
 
 
 def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
@@ -41,7 +43,7 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     if isinstance(sent, datetime) and _has_zone_rules(sent):
         return Change("", "keeps only the current offset of its time zone")
     if getattr(sent, "model_fields_set", None) != getattr(arrived, "model_fields_set", None):
-        return Change("", "does not keep which of its fields were set")
+        return Change("", "does not keep which of its fields were set", is_hidden=True)
 
     parts = _paired_parts(sent, arrived)
     if parts is None:
@@ -52,7 +54,7 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     for step, before, after in parts:
         is_part_declared = is_declared and step.removeprefix(".") not in open_names
         if (change := find_change(before, after, is_declared=is_part_declared)) is not None:
-            return change._replace(path=step + change.path)
+            return change._replace(path=step + change.path, is_hidden=change.is_hidden or step.startswith("._"))
     return None
 
 
@@ -60,6 +62,8 @@ def is_exact_copy(sent: Any, arrived: Any) -> bool:
     """Whether two values are equal, and have the same types in all their parts. Private attributes do not count."""
     if type(sent) is not type(arrived):
         return _is_harmless(sent, arrived, is_declared=False) and is_equal(sent, arrived)
+    if isinstance(sent, deque) and sent.maxlen != arrived.maxlen:
+        return False
     if (fields := fields_of(sent)) is not None:
         return is_exact_copy(fields, fields_of(arrived))
     if (parts := _paired_parts(sent, arrived)) is None:

@@ -125,7 +125,7 @@ class Place:
         self._objects = list(filter(_is_object, members))
         self._parent = parent
         self._by_key: dict[str, Place] | None = None
-        self._of_values: Place | None = None
+        self._of_other_keys: Place | None = None
 
         self.has_sets = any(_is_subclass(kind, Set) for kind in members)
         self.alias = next((one.alias for one in fields), None)
@@ -133,16 +133,20 @@ class Place:
         of_models = [one for one in fields if one.info is not None]
         self.has_factory = any(has_factory(one.info) for one in of_models)
         self.defaults_to_none = any(one.info.default is None for one in of_models)
-        self.is_exact = all(is_declared_in_full(one.info.annotation) and not _has_serializer(one) for one in of_models)
+        self.is_exact = all(is_declared_in_full(one.info.annotation) and not _has_hooks(one) for one in of_models)
         """Whether the annotation alone decides on the JSON, and on what is made of that."""
 
     def at(self, key: str) -> Place:
         """The place under a key of an object that is here."""
         if (place := self._fields().get(key)) is not None:
             return place
-        if self._of_values is None:
-            self._of_values = Place([get_args(kind)[-1] for kind in self._objects if get_args(kind)], parent=self)
-        return self._of_values
+        if self._of_other_keys is None:
+            values = [get_args(kind)[-1] for kind in self._objects if get_args(kind)]
+            # A model's `alias_generator` also renames the fields of the dataclasses within it.
+            dataclasses = [kind for kind in self._objects if isinstance(kind, type) and is_dataclass(kind)]
+            renamed = [annotation for kind in dataclasses for annotation in field_types(kind).values()]
+            self._of_other_keys = Place(values + renamed, parent=self)
+        return self._of_other_keys
 
     def forbids(self, key: str) -> bool:
         """Whether a model that is here refuses this key, and no other class has it."""
@@ -219,11 +223,12 @@ def _members_of(kind: Any) -> tuple[Any, ...]:
     return (*wrapped, *get_args(kind))
 
 
-def _has_serializer(field: _Field) -> bool:
+def _has_hooks(field: _Field) -> bool:
+    """Whether the application's code writes a field's JSON, or may note in private that the field was input."""
     from pydantic import PlainSerializer, WrapSerializer  # noqa: PLC0415 - it is optional
 
     decorators = field.owner.__pydantic_decorators__
-    if decorators.model_serializers:
+    if decorators.model_serializers or field.owner.__private_attributes__:
         return True
     if any({field.name, "*"}.intersection(one.info.fields) for one in decorators.field_serializers.values()):
         return True

@@ -241,8 +241,8 @@ def _mark_within_default(tree: Any, place: Place) -> None:
 
 
 def _looks_exact(unset: Unset, place: Place) -> bool:
-    """A factory of the application that makes an empty mapping usually makes a special one, such as a `defaultdict`."""
-    return place.is_exact and unset.tree != {} and _MASKED_SECRET not in plain_json(unset)
+    """An application's factory that makes an empty collection usually makes a special one, such as a `defaultdict`."""
+    return place.is_exact and unset.tree not in ({}, []) and _MASKED_SECRET not in plain_json(unset)
 
 
 def _comparable(tree: Any, place: Place) -> Hashable:

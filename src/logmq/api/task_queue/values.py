@@ -94,11 +94,18 @@ class ValueType:
         if self._takes_any_iterable and _is_only_iterable(value):
             value = list(value)  # type: ignore[call-overload]
         try:
-            return self._best_of(self._encoders, value)
+            stored, change = self._best_of(self._encoders, value)
         except Exception:
             with suppress(Exception):
                 return self._best_of(self._last_resorts, value)
             raise
+
+        if change is not None and change.is_hidden:  # the model may have noticed that a default was input
+            with suppress(Exception):
+                other, other_change = self._best_of(self._last_resorts, value)
+                if other_change is None:
+                    return other, None
+        return stored, change
 
     def _best_of(self, encoders: list[Callable[[Any], bytes]], value: object) -> tuple[bytes, Change | None]:
         encodings = _successes(encoders, value)

@@ -146,6 +146,8 @@ class Gate(QueueGate):
         if job.parents is not None:
             some = next(iter(job.parents))
             remark = ", which is in no queue yet" if known.dependencies.is_missing(some) else ""
+            if (damage := known.dependencies.damage.get(some)) is not None:
+                remark = f", which cannot be looked up: {damage}"
             if job.parent_count == 1:
                 return f"its parent {some}{remark}"
             count = "at least 1" if job.unwatched_count else len(job.parents)

@@ -139,6 +139,8 @@ async def test_a_job_waits_for_as_long_as_the_record_of_its_parent_cannot_be_rea
         child = JobId(0, await rig.send(b"child", after=UUID))
         assert await work(rig) == []
         await asyncio.sleep(JOB_PARENT_WAIT_MS / 1000 + 10)
+        if mistake is damaged:
+            assert "is damaged" in (await rig.broker.queues.job(GROUP, TOPIC, child)).waits_for
         with pytest.raises((Damaged, Unavailable)):
             await rig.broker.queues.parents(GROUP, TOPIC, child, 0, with_results=True)
     await asyncio.sleep(10)

@@ -182,6 +182,7 @@ class SendBuffer:
         self._unanswered_count -= len(messages)
         for flush in self._flushes:
             flush.unanswered_count -= sum(map(flush.end.__gt__, map(_NUMBER, messages)))
-        if not self._unanswered_count and not self._added and self._failure is None:
+        # While it lingers, `add` does not tell the loop of new messages, so closing has to look for them.
+        if not (self._unanswered_count or self._added or self._is_lingering) and self._failure is None:
             self._unfinished.discard(self)
         self._changes.notify()

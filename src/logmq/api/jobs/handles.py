@@ -270,13 +270,16 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         hold = self._hold
         text = "" if reason == "" else reason_text(reason)
+        checked(wait, bool, "wait")
 
-        # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
-        is_accepted = hold.is_answered and hold.error is None
-        if hold.ack is not None and (hold.ack.outcome is not hold.ack_for(outcome).outcome or is_accepted):
-            raise _already_decided(hold)
-        hold.is_awaited = checked(wait, bool, "wait")
-        hold.decide(outcome, delay_ms, text)
+        ack = hold.ack_for(outcome, delay_ms, text)
+        if not hold.claim_outcome(ack):
+            # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
+            is_accepted = hold.is_answered and hold.error is None
+            if hold.ack.outcome is not ack.outcome or is_accepted:
+                raise _already_decided(hold)
+
+        hold.is_awaited = wait
         if wait:
             self._handle.acknowledge(hold)
         else:
@@ -300,6 +303,12 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             log_failure(hold, printable(error))
         if hold.ack is not None:
             return False
+        try:
+            return self._decide_by_error(error)
+        except JobFinished:  # another thread has just decided
+            return False
+
+    def _decide_by_error(self, error: BaseException | None) -> bool:
         if error is None:
             return self._decide(Outcome.DONE, wait=True)
         with suppress(ClientClosed):

@@ -133,13 +133,18 @@ class Hold(Struct, eq=False):
     def decide(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Hold:
         """Set the outcome, unless the attempt has one."""
         if self.ack is None:
-            self.ack = self.ack_for(outcome, delay_ms, reason)
+            self.claim_outcome(self.ack_for(outcome, delay_ms, reason))
         return self
+
+    def claim_outcome(self, ack: Ack) -> bool:
+        """Set the outcome, and return True, unless another thread was first. It needs no lock, as `claim_failure`."""
+        self.ack = self.ack or ack
+        return self.ack is ack
 
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
-        if outcome is Outcome.RETRY and self.policy is not None:
-            retry = retry_after(self.attempt, self.policy, delay_ms, random.random())
+        if outcome is Outcome.RETRY and (policy := self.policy) is not None:
+            retry = retry_after(self.attempt, policy, delay_ms, random.random())
             if retry is None:
                 outcome = Outcome.REJECT
                 delay_ms = None
@@ -153,9 +158,12 @@ class Hold(Struct, eq=False):
 
     def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
         """Set the outcome of a job that the program is still working on, unless it has one, and note why."""
+        ack = self.ack_for(outcome, delay_ms, reason)
         if self.ack is None:
-            self.given_up_because = because
-        return self.decide(outcome, delay_ms, reason)
+            self.given_up_because = because  # first, so that whoever finds this outcome also finds why
+            if not self.claim_outcome(ack):
+                self.given_up_because = ""
+        return self
 
     def claim_failure(self) -> bool:
         """True only for the first caller. Both the attempt and its worker may be about to tell the middleware.

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -30,6 +30,21 @@ def unpatched(name: str) -> Any:
     """A function of the module `_thread` that works on real threads, also under gevent."""
     monkey = gevent_monkey()
     return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
+
+
+class shared_property(Generic[T]):  # noqa: N801 - as `functools.cached_property`
+    """A cached property whose value is the same for all threads. If several compute it at once, the first result stays.
+
+    Since Python 3.12, `functools.cached_property` gives each of them its own result, and keeps the last.
+    """
+
+    def __init__(self, compute: Callable[[Any], T]) -> None:
+        self._compute = compute
+
+    def __get__(self, owner: object, _: object = None) -> T:
+        if owner is None:  # `help` and `unittest.mock` look at the class
+            return cast(T, self)
+        return cast(T, vars(owner).setdefault(self._compute.__name__, self._compute(owner)))
 
 
 class Closing(Protocol):

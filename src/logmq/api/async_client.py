@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import closing
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
 from logmq.api.arguments.positions import Position
@@ -18,6 +18,7 @@ from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.session.session import ClientSession, ClientSessions
 from logmq.client.address import Address
 from logmq.clock import SYSTEM_CLOCK
+from logmq.threads import shared_property
 
 if TYPE_CHECKING:
     from logmq.api.admin.tasks import SearchArguments
@@ -348,7 +349,7 @@ class AsyncLog:
         """
         return await task_admin(self._session().admin, group, queue).change("cancel", task, states)
 
-    @cached_property
+    @shared_property
     def _tasks(self) -> Registry:
         from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, overload
+
+from logmq.threads import shared_property
 
 if TYPE_CHECKING:
     from logmq.api.admin.tasks import SearchArguments, TaskAdmin
@@ -343,7 +345,7 @@ class Log(ABC):
         """
         return self._administer(lambda admin: task_admin(admin, group, queue).change("cancel", task, states))
 
-    @cached_property
+    @shared_property
     def _tasks(self) -> Registry:
         from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
 

@@ -29,6 +29,7 @@ from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
 from logmq.errors import LogMQError
 from logmq.records.batches import Compression
+from logmq.threads import shared_property
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
@@ -68,9 +69,9 @@ class ClientSession:
         """What a worker process has to call before it can use this session's broker, if that is embedded."""
         self.is_ctrl_c = watch_for_ctrl_c()
 
-    @cached_property
+    @shared_property
     def admin(self) -> Admin:
-        """Administration and key lookup."""
+        """Administration and key lookup. Any thread may get it, and pass its calls to the event loop."""
         from logmq.api.admin.topics import Admin  # noqa: PLC0415 - most programs only send and read
 
         return Admin(self._cluster, self._routes, self._now_ms, self._has_workers, self.key_watches)

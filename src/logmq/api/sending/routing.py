@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 from operator import attrgetter
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.cluster import ClusterClient, Layout
@@ -28,12 +28,24 @@ _FRESH_S = 5.0
 """For how long a topic's layout is used, and so how soon keys follow partitions that were added."""
 
 
+class _Lookup(NamedTuple):
+    """What one `refresh` has found. It is replaced as a whole, so another thread never sees parts of two."""
+
+    fresh_until_s: float
+    partition_count: int
+    key_hash: KeyHash | None
+    """None if no message had a key."""
+
+
+_EXPIRED = _Lookup(float("-inf"), 0, None)
+
+
 class Route:
     """A topic's partitions and their leaders, as last seen."""
 
     def __init__(self, cluster: ClusterClient, topic: str) -> None:
         self._cluster = cluster
-        self._fresh_until_s = float("-inf")
+        self._lookup = _EXPIRED
         self._key_hash: KeyHash = "murmur2"
         self._has_keys = False
         self._has_optional_headers = False
@@ -52,7 +64,7 @@ class Route:
 
     def expire(self) -> None:
         """Make the next message wait for `refresh`."""
-        self._fresh_until_s = float("-inf")
+        self._lookup = _EXPIRED
 
     def can_place(self, messages: list[Outgoing]) -> bool:
         """Whether `place` can be called without a `refresh` before it."""
@@ -63,7 +75,7 @@ class Route:
             self.expire()
             self._has_optional_headers = True
         named = [one.partition for one in messages if one.partition is not None]
-        return monotonic() < self._fresh_until_s and (not named or max(named) < self.partition_count)
+        return monotonic() < self._lookup.fresh_until_s and (not named or max(named) < self.partition_count)
 
     async def refresh_leaders(self, timeout_s: float) -> None:
         """Look up the topic, which the broker creates if it is missing and that is allowed. One attempt."""
@@ -83,7 +95,8 @@ class Route:
             self._key_hash = await self._key_hash_in_use(timeout_s)
         if self._has_optional_headers and self.may_be_plain:
             await self.refresh_format(timeout_s)
-        self._fresh_until_s = monotonic() + _FRESH_S
+        key_hash = self._key_hash if self._has_keys else None
+        self._lookup = _Lookup(monotonic() + _FRESH_S, self.partition_count, key_hash)
 
     async def refresh_format(self, timeout_s: float) -> None:
         """Ask for the topic's format, which Kafka's protocol tells only once messages are stored. One attempt."""
@@ -107,15 +120,15 @@ class Route:
 
     def partition_of(self, message: Outgoing) -> int | None:
         """The partition that `place` would choose for one message; None if `place` is needed. For any thread."""
-        count = self.partition_count
-        if monotonic() >= self._fresh_until_s or (message.key is not None and not self._has_keys):
+        fresh_until_s, count, key_hash = self._lookup
+        if monotonic() >= fresh_until_s:
             return None
         if message.optional_size and self.may_be_plain:
             return None
         if message.partition is not None:
             return message.partition if message.partition < count else None
         if message.key is not None and count > 1:
-            return PARTITIONERS[self._key_hash](message.key, count)
+            return None if key_hash is None else PARTITIONERS[key_hash](message.key, count)
         return (self.turn + 1) % count
 
     def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:

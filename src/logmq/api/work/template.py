@@ -150,13 +150,14 @@ class ForkedProcess:
     @property
     def exitcode(self) -> int | None:
         """None while the process is running; the negative number of the signal that has killed it."""
-        if self._exit_code is None:
-            self._exit_code = self._exit_codes.pop(self.pid, None)
+        if self._exit_code is None and self.pid in self._exit_codes:
+            self._exit_code = self._exit_codes[self.pid]
+            del self._exit_codes[self.pid]  # only now, so that `kill` finds it in one place or the other
         return self._exit_code
 
     def kill(self) -> None:
-        """Send SIGKILL, unless the process has ended."""
-        if self.exitcode is None:
+        """Send SIGKILL, unless the process has ended. For any thread, unlike `exitcode`, which moves the code here."""
+        if self.pid not in self._exit_codes and self._exit_code is None:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGKILL)
 

@@ -19,8 +19,8 @@ _WAITER = "logmq-exit"
 def close_at_exit(broker: Closing) -> None:
     """Close the broker with the program, unless that has happened before."""
     _OPEN.add(broker)
-    multiprocessing = sys.modules.get("multiprocessing")
-    if multiprocessing is None or multiprocessing.parent_process() is None:
+    parent_process = getattr(sys.modules.get("multiprocessing"), "parent_process", None)  # it may be half imported
+    if parent_process is None or parent_process() is None:
         return
     # A child of multiprocessing may end without running `atexit`, but it waits for its threads.
     if all(thread.name != _WAITER for thread in threading.enumerate()):
@@ -28,8 +28,8 @@ def close_at_exit(broker: Closing) -> None:
 
 
 def _close_after_threads() -> None:
-    here = threading.current_thread()
-    while others := [one for one in threading.enumerate() if one is not here and delays_exit(one)]:
+    """Threads that start brokers at the same time may each start one of these, which must not wait for each other."""
+    while others := [one for one in threading.enumerate() if one.name != _WAITER and delays_exit(one)]:
         others[0].join()
     _close_all()
 

@@ -145,12 +145,15 @@ class Broker(Log):
         self._process = self._process or os.getpid()
         if os.getpid() != self._process:
             raise BrokerClosed(f"process {self._process} used it first, and this one was forked: open another here")
-        if self._running is not None:
-            return self._running
+        if (running := self._running) is not None:
+            return running
         with self._starting:
-            if self._closed:
-                raise BrokerClosed("it was closed")
+            self._check_open()
             return self._running or self._start()
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise BrokerClosed("it was closed")
 
     def _start(self) -> BrokerThread:
         host = self._starting_host = self._new_host()
@@ -235,6 +238,7 @@ class Broker(Log):
             address = own_address(running.started)
             clients = OwnClients(address, self._time_source(), partial(_connect_to_parent, self._path, address))
             with self._starting:
+                self._check_open()  # otherwise nothing would close these clients
                 self._clients = self._clients or clients
         return self._clients
 

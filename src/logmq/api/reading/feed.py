@@ -48,7 +48,6 @@ _WATCH_INTERVAL_S = 2.0
 """How often the topic is looked up, for partitions that were added."""
 _MISSING_INTERVAL_S = 0.25
 _NO_END = 2**63
-_NOTHING_NEW = FetchResult(0, (), b"")
 
 
 class ReadPlan(NamedTuple):
@@ -429,7 +428,7 @@ class RecordFeed:
         if self._layout is None or self._layout.epoch != layout.epoch:
             return  # a late answer, whose records the broker may have lost since
 
-        is_quiet = results.count(_NOTHING_NEW) == len(results)
+        is_quiet = not any(result.records or result.code for result in results)
         for cursor, result in zip(cursors, results, strict=True):
             cursor.is_quiet = is_quiet
             self._arrived(cursor, result)
@@ -447,8 +446,11 @@ class RecordFeed:
             )
             self._ready.append(cursor)
             self._changes.notify()
-        elif not result.code and cursor.end != _NO_END:  # the rest was removed by compaction
-            self._skip(cursor, cursor.end)
+        elif not result.code and cursor.end != _NO_END:
+            # The rest has been removed, unless a transaction hides it that the loss of its marker has opened again.
+            is_hidden = result.held_back_from is not None and result.held_back_from <= cursor.fetched < cursor.end
+            if not is_hidden:
+                self._skip(cursor, cursor.end)
 
     def _skip(self, cursor: PartitionCursor, offset: int) -> None:
         cursor.fetched = offset

@@ -99,10 +99,36 @@ def test_the_command_drains_a_queue_and_refuses_a_typo(version, logmq_own_broker
     assert "no task uses the queue 'typo'" in output
 
 
-def test_a_schedule_moves_with_its_task_and_back(version):
-    start(version(nightly="old"))
-    assert start(version(nightly="new")) == {"new": ["task:nightly"]}
-    assert start(version(nightly="old")) == {"old": ["task:nightly"]}
+def test_a_schedule_moves_with_its_task_and_back(version, caplog):
+    start(version(mail="default", nightly="old"))
+    assert start(version(mail="default", nightly="new")) == {"new": ["task:nightly"]}
+    assert start(version(mail="default", nightly="default")) == {"default": ["task:nightly"]}
+    assert start(version(mail="default", nightly="old")) == {"old": ["task:nightly"]}
+    assert "is kept" not in caplog.text
+
+
+def test_two_applications_keep_their_schedules_of_the_same_name(version, caplog):
+    """The task might also have moved, so each start warns while the other queue has the schedule and no worker."""
+    shop, blog = version(nightly="shop"), version(nightly="blog")
+    start(shop)
+    for _ in range(2):
+        assert start(blog) == {"shop": ["task:nightly"], "blog": ["task:nightly"]}
+
+    with running(shop, "shop"):
+        start(blog)
+    shop.topic("tasks.queue.shop").delete_schedule("task:nightly")
+    assert start(blog) == {"blog": ["task:nightly"]}
+    assert caplog.text.count("logmq schedule delete tasks.queue.shop task:nightly") == 2
+
+
+def test_a_namesake_that_an_earlier_release_has_stored_as_its_own_is_kept(version):
+    blog = version(nightly="blog")
+    start(blog)
+    start(version(nightly="shop"))
+    stored = b'{"tasks":["nightly"],"schedules":[["tasks.queue.shop","task:nightly"]]}'
+    blog.topic("tasks.declared").send(stored, key="tasks.queue.blog application")
+    for _ in range(2):
+        assert start(blog) == {"shop": ["task:nightly"], "blog": ["task:nightly"]}
 
 
 def test_the_schedule_of_a_deleted_task_is_deleted(version):
@@ -124,7 +150,7 @@ def test_a_worker_that_knows_only_its_own_queue_deletes_nothing(version):
 
 
 def test_a_schedule_stays_until_its_last_old_worker_has_gone(version):
-    old, new = version(nightly="old"), version(nightly="new")
+    old, new = version(mail="new", nightly="old"), version(mail="new", nightly="new")
     with running(old, "old"):
         assert start(new) == {"old": ["task:nightly"], "new": ["task:nightly"]}
         (abandoned,) = find_abandoned(new, ["tasks.queue.new"], new.tasks.values())

@@ -1,13 +1,12 @@
 """Deletes the schedules that an application has left behind in queues that none of its tasks uses any more.
 
 No worker starts on such a queue, so the workers of the other queues have to do it. They know a schedule as their
-application's in two ways:
+application's if they have stored it under the key `application` of their own queue, while it was still in the code.
+A deployment can be rolled back, so a schedule stays for as long as a running worker declares it, and a worker that
+turns out to be running after all sets it again.
 
-- They have stored it under the key `application` of their own queue, while it was still in the code.
-- They are about to set it for the first time, and another queue has one with the same name: the task has moved.
-
-Either can be wrong if applications have tasks with the same names, and a deployment can be rolled back. So a schedule
-stays for as long as a running worker declares it, and a worker that turns out to be running after all sets it again.
+A schedule's name alone proves nothing. If another queue has one with the same name, a namesake, the task may have moved
+from there, or another application may have such a task too. Workers only warn about namesakes.
 """
 
 from __future__ import annotations
@@ -15,19 +14,22 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
+from logmq.log_relay import logger
 from logmq.model import TASK_TOPIC_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.options import TaskOptions
     from logmq.api.task_queue.task import TaskDefinition
+
+_log = logger("logmq.jobs")
 
 _APPLICATION = b"application"
 
@@ -42,6 +44,15 @@ class _Application(msgspec.Struct, frozen=True):
     """Those of this queue. A worker that has none of them belongs to another application."""
     schedules: list[Place] = []
     """Those in other queues, including the abandoned ones that still exist."""
+    namesakes: list[Place] | None = None
+    """Release 0.2.0 lacks this field, and has stored them among the `schedules`."""
+
+    def own_schedules(self) -> set[Place]:
+        """The `schedules` that are known to be this application's."""
+        if self.namesakes is not None:
+            return set(self.schedules)
+        doubtful_names = {f"{SCHEDULE_PREFIX}{task}" for task in self.tasks}
+        return {(topic, name) for topic, name in self.schedules if name not in doubtful_names}
 
 
 class AbandonedSchedules(QueueDeclarations):
@@ -54,7 +65,7 @@ class AbandonedSchedules(QueueDeclarations):
     def start(self) -> None:
         """Delete the schedules at once if the queue has no workers. Otherwise `check` waits until they have gone."""
         with suppress(NotAuthorized):
-            if self._existing() and not self._has_workers():
+            if self._existing() and not _has_workers(self._log, self._topic.name):
                 self.apply()
 
     def check(self) -> None:
@@ -77,12 +88,6 @@ class AbandonedSchedules(QueueDeclarations):
     def _existing(self) -> set[str]:
         return self._names & _schedule_names(self._log, self._topic.name)
 
-    def _has_workers(self) -> bool:
-        try:
-            return bool(self._log.queue(GROUP, self._topic.name).info().workers)
-        except UnknownQueue:
-            return False
-
 
 def find_abandoned(
     log: WorkerClient, topics: Sequence[str], tasks: Collection[TaskDefinition[..., Any]]
@@ -91,42 +96,82 @@ def find_abandoned(
     options = [task._options for task in tasks]
     used_topics = {one.topic for one in options}
 
-    names_by_topic = defaultdict[str, set[str]](set)
+    abandoned = set[Place]()
+    suspects = set[Place]()
     for topic in used_topics.intersection(topics):
         with suppress(NotAuthorized):  # without the rights, this is up to the operator
-            for other_topic, name in _review(log, topic, options):
-                names_by_topic[other_topic].add(name)
+            findings = _review(log, topic, options)
+            abandoned |= findings.abandoned
+            suspects |= findings.suspects
+
+    for topic, name in sorted(suspects - abandoned):
+        if topic not in topics:
+            _log.warning(
+                "the schedule %(name)s also exists in %(topic)s, and is kept since it may be another application's;"
+                " if the task has moved from there, run: logmq schedule delete %(topic)s %(name)s",
+                {"topic": topic, "name": name},
+            )
+
+    names_by_topic = defaultdict[str, set[str]](set)
+    for topic, name in abandoned:
+        names_by_topic[topic].add(name)
     return [AbandonedSchedules(log, topic, names) for topic, names in names_by_topic.items() if topic not in topics]
 
 
-def _review(log: WorkerClient, topic: str, options: list[TaskOptions]) -> set[Place]:
-    """Update the key `application` of a queue, and return the abandoned schedules that it knows of."""
+class _Findings(NamedTuple):
+    """The schedules in queues that no task uses, as far as one queue knows of them."""
+
+    abandoned: set[Place]
+    suspects: set[Place]
+    """The namesakes that have just been found, or whose queues have no workers."""
+
+
+def _review(log: WorkerClient, topic: str, options: list[TaskOptions]) -> _Findings:
+    """Compare the key `application` of a queue with the code, and update it."""
     keys = QueueKeys(log, topic)
     record = keys.read(_APPLICATION)
     stored = _Application() if record is None else msgspec.json.decode(record.value, type=_Application)
     own_tasks = sorted(one.name for one in options if one.topic == topic)
+    used_topics = {one.topic for one in options}
     declared = {(one.topic, f"{SCHEDULE_PREFIX}{one.name}") for one in options if one.timing is not None}
 
-    earlier = _earlier_places(log, topic, {name for other, name in declared if other == topic})
+    abandoned = set[Place]()
+    known_namesakes = set[Place]()
     if any(one.name in stored.tasks for one in options):
-        earlier.update(stored.schedules)
-    used_topics = {one.topic for one in options}
-    abandoned = {(other, name) for other, name in earlier if other not in used_topics}
+        abandoned = {(other, name) for other, name in stored.own_schedules() if other not in used_topics}
+        known_namesakes = _existing(log, {*stored.schedules, *(stored.namesakes or ())} - stored.own_schedules())
+    new_namesakes = _new_namesakes(log, topic, {name for other, name in declared if other == topic})
+    namesakes = {(other, name) for other, name in known_namesakes | new_namesakes if other not in used_topics}
+    namesakes -= abandoned
 
-    remembered = {(other, name) for other, name in declared if other != topic}
-    remembered.update((other, name) for other, name in abandoned if name in _schedule_names(log, other))
-    application = _Application(own_tasks, sorted(remembered)) if remembered else _Application()
+    remembered = {(other, name) for other, name in declared if other != topic} | _existing(log, abandoned)
+    application = _Application()
+    if remembered or namesakes:
+        application = _Application(own_tasks, sorted(remembered), sorted(namesakes))
     if application != stored:
         keys.set(_APPLICATION, msgspec.json.encode(application))
-    return abandoned
+
+    unserved = {(other, name) for other, name in namesakes if not _has_workers(log, other)}
+    return _Findings(abandoned, unserved | (namesakes & new_namesakes))
 
 
-def _earlier_places(log: WorkerClient, topic: str, names: set[str]) -> set[Place]:
+def _new_namesakes(log: WorkerClient, topic: str, names: set[str]) -> set[Place]:
     """Where those of these schedules are that the topic does not have yet."""
     if not names or not (new_names := names - _schedule_names(log, topic)):
         return set()
     others = [other for other in log.topics() if other.startswith(TASK_TOPIC_PREFIX)]
     return {(other, name) for other in others for name in new_names & _schedule_names(log, other)}
+
+
+def _has_workers(log: WorkerClient, topic: str) -> bool:
+    try:
+        return bool(log.queue(GROUP, topic).info().workers)
+    except UnknownQueue:
+        return False
+
+
+def _existing(log: WorkerClient, places: set[Place]) -> set[Place]:
+    return {(topic, name) for topic, name in places if name in _schedule_names(log, topic)}
 
 
 def _schedule_names(log: WorkerClient, topic: str) -> set[str]:

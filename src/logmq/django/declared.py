@@ -1,7 +1,8 @@
 """The options `PERIODIC` and `LIMITS`, which each worker applies to the broker when it starts.
 
 The topic `declared` has the keys of `api/task_queue/declared.py`, and `limited queues`, which lists the queues that
-have their limits from the settings.
+have their limits from the settings. For each queue with entries, `declared with TOPIC` has the `QUEUES` of the project
+that has set them. Projects that share a namespace but no queue leave each other's entries alone.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from django.conf import settings
@@ -42,6 +43,7 @@ _PREFIX = "PERIODIC:"
 """Marks the schedules that come from the settings. No others are ever deleted."""
 _DECLARED = "declared"
 _LIMITED = b"limited queues"
+_DECLARED_WITH = b"declared with %s"
 
 
 class Declarations(declared.Declarations):
@@ -83,8 +85,24 @@ class Declarations(declared.Declarations):
     def _apply_entries(self) -> None:
         attempts_max = max(self._backend._options.attempts_max.values())
         declared.allow_attempts(self._store.queue("default"), attempts_max)  # the setting belongs to the group
+        self._claim_queues()
         self._apply_limits()
         self._apply_schedules()
+
+    def _claim_queues(self) -> None:
+        queues = json.dumps(sorted(self._backend.queues)).encode()
+        for name in {*self._schedules, *self._backend._options.limits}:
+            self._set(_DECLARED_WITH % self._topic_of(name).encode(), queues)
+
+    def _is_foreign(self, topic: str) -> bool:
+        """Whether a queue has its entries from a project with none of our queues. An empty `QUEUES` stands for all."""
+        ours = set(self._backend.queues)
+        record = self._get(_DECLARED_WITH % topic.encode())
+        theirs = [] if record is None else json.loads(record.value)
+        return bool(ours and theirs) and ours.isdisjoint(theirs)
+
+    def _topic_of(self, queue_name: str) -> str:
+        return self._store.namespace.topic("queue", queue_name).name
 
     def _read(self, key: bytes) -> logmq.Record[bytes] | None:
         return self._store.namespace.shared(ResultStore).get(key, _DECLARED)
@@ -98,10 +116,11 @@ class Declarations(declared.Declarations):
         if record := self._get(_LIMITED):
             earlier = json.loads(record.value)
 
-        for name in {*earlier, *limits}:
+        foreign = [name for name in earlier if self._is_foreign(self._topic_of(name))]
+        for name in {*earlier, *limits}.difference(foreign):
             self._store.queue(name).set_limits(**limits.get(name, {}))
         if earlier or limits:
-            self._set(_LIMITED, json.dumps(list(limits)).encode())
+            self._set(_LIMITED, json.dumps([*limits, *foreign]).encode())
 
     def _apply_schedules(self) -> None:
         wanted = {self._store.queue_topic(name).name: own for name, own in self._schedules.items()}
@@ -109,7 +128,22 @@ class Declarations(declared.Declarations):
         namespace = self._store.namespace
         others = [name for name in namespace.log.topics() if name.startswith(f"{namespace.name}.queue.")]
         for name in dict.fromkeys([*wanted, *others]):
-            set_schedules(namespace.log.topic(name), _PREFIX, wanted.get(name, []), _log)
+            topic = namespace.log.topic(name)
+            if self._is_foreign(name):
+                _warn_of_kept_schedules(topic)
+            else:
+                set_schedules(topic, _PREFIX, wanted.get(name, []), _log)
+
+
+def _warn_of_kept_schedules(topic: logmq.Topic[bytes]) -> None:
+    with suppress(logmq.NotAuthorized):
+        for schedule in topic.schedules():
+            if schedule.name.startswith(_PREFIX):
+                _log.warning(
+                    "the schedule %(name)s of %(topic)s is kept, since it may be another project's; give each project"
+                    " its own namespace, or if the schedule is yours, run: logmq schedule delete %(topic)s %(name)s",
+                    {"topic": topic.name, "name": schedule.name},
+                )
 
 
 def _parse_periodic(backend: TaskBackend, name: str, entry: Mapping[str, Any]) -> tuple[str, Schedule]:

@@ -457,6 +457,18 @@ class Deployments(WithBroker, SimpleTestCase):
         zones = {one.name: one.timezone for one in topic.schedules()}
         self.assertEqual(zones, {"PERIODIC:daily": "America/Chicago", "manual": None})
 
+    def test_projects_with_queues_of_their_own_keep_their_schedules_and_limits(self):
+        def start(*queues, **options):
+            backend = {"BACKEND": "logmq.django.TaskBackend", "QUEUES": queues, "OPTIONS": {"URL": self.url, **options}}
+            with self.settings(TASKS={"default": backend}):
+                work()
+            return len(self.broker.topic(self.queue.topic).schedules()), self.queue.settings().rate_limit
+
+        start("default", "shop", PERIODIC={"jobs.echo": {"every": DAY}}, LIMITS={"default": {"rate_limit": 5}})
+        with self.assertLogs("logmq.django", "WARNING"):
+            self.assertEqual(start("blog"), (1, 5))
+        self.assertEqual(start("shop"), (0, None))
+
     def declarations(self, rate_limit):
         self.configure(LIMITS={"default": {"rate_limit": rate_limit}})
         return Declarations(task_backends["default"])

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
 
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
+from logmq.pickles import loads_older_pickles
 
 if TYPE_CHECKING:
     from logmq.wire.http.tasks import FoundState
@@ -28,6 +29,7 @@ class WorkerInfo:
     since: datetime | None
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class QueueInfo:
     """A queue, with the number of its jobs in each state.
@@ -73,6 +75,7 @@ class JobRecord:
     duplicate_of: str | None
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class JobInfo(Generic[T_co]):
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
@@ -106,11 +109,6 @@ class JobInfo(Generic[T_co]):
     task: str | None = None
     ended: JobRecord | None = None
     waits_for: str | None = None
-
-    def __setstate__(self, values: list[Any]) -> None:
-        """The pickles of earlier versions lack the last fields."""
-        for number, field in enumerate(fields(self)):
-            object.__setattr__(self, field.name, values[number] if number < len(values) else field.default)
 
     def _typed(self, codec: ValueCodec) -> JobInfo[Any]:
         if self.message is None:
@@ -163,6 +161,7 @@ class TaskInfo:
     mean_wait: timedelta | None
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
     """The settings of a group, which apply to all its queues. `Queue.configure` changes them."""

@@ -8,6 +8,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from msgspec import Struct
 
+from logmq.pickles import loads_older_pickles
+
 T_co = TypeVar("T_co", covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -114,6 +116,7 @@ class PartitionInfo:
     size_bytes: int
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class TopicInfo:
     """A topic. `format` is `batch` or `plain`; `settings` is empty for a user who may not see them.

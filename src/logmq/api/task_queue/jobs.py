@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from functools import cache
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
@@ -44,8 +44,14 @@ _SUBTASK_WAIT_S = 1.0
 """A task that waits longer for a result is warned. Reading that of a job that has ended takes less."""
 
 
-@dataclass(frozen=True, slots=True)
-class TaskStatus(Generic[R_co]):
+class _RecordSlot:
+    """A dataclass has slots only for its fields."""
+
+    __slots__ = ("_ended",)
+
+
+@dataclass(frozen=True, slots=True, init=False)
+class TaskStatus(_RecordSlot, Generic[R_co]):
     """What is known about a job of a task.
 
     `state` is `"ready"`, `"delayed"`, `"waiting"` or `"running"`, and in the end `"done"`, `"failed"`, `"cancelled"` or
@@ -59,9 +65,6 @@ class TaskStatus(Generic[R_co]):
 
     `problem` says what is wrong between versions of your code: that workers have put the job off because they lack its
     task, or that `result` is None because the stored value no longer fits the return type.
-
-    `ended` is the job's record once it has ended: when it was enqueued, started and finished, its attempts, its worker,
-    and for a duplicate the job that does its work.
     """
 
     state: TaskState
@@ -71,10 +74,49 @@ class TaskStatus(Generic[R_co]):
     error: str | None
     problem: str | None = None
     uuid: str | None = None
-    ended: JobRecord | None = None
     waits_for: str | None = None
 
-    __setstate__ = JobInfo.__setstate__  # the pickles of earlier versions lack the last fields
+    __match_args__ = ("state", "attempts", "progress", "result", "error", "problem", "uuid", "ended", "waits_for")
+
+    def __init__(
+        self,
+        state: TaskState,
+        attempts: int,
+        progress: Any,
+        result: R_co | None,
+        error: str | None,
+        problem: str | None = None,
+        uuid: str | None = None,
+        ended: JobRecord | None = None,
+        waits_for: str | None = None,
+    ) -> None:
+        # An `InitVar` would save this method, but then msgspec could not decode a status that a task has returned.
+        values = state, attempts, progress, result, error, problem, uuid, waits_for
+        for field, value in zip(fields(self), values, strict=True):
+            object.__setattr__(self, field.name, value)
+        object.__setattr__(self, "_ended", ended)
+
+    @property
+    def ended(self) -> JobRecord | None:
+        """The job's record once it has ended: its times, its attempts, its worker, and the original of a duplicate.
+
+        It is not a field of the dataclass, so a view that returns the status as JSON does not reveal the worker's host.
+        """
+        return getattr(self, "_ended", None)  # decoders set only the fields
+
+
+def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
+    return [getattr(status, name) for name in status.__match_args__]
+
+
+def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
+    TaskStatus.__init__(status, *arguments[: len(status.__match_args__)])
+
+
+# A pickle has the constructor's arguments, as many as its release knew. In early versions of Python 3.11, `dataclass`
+# would replace these methods if they were in the class.
+TaskStatus.__getstate__ = _arguments_of  # type: ignore[assignment, method-assign]
+TaskStatus.__setstate__ = _restore  # type: ignore[attr-defined]
 
 
 class TaskFailed(LogMQError):
@@ -96,6 +138,11 @@ class _JobOfTask(Generic[R_co]):
         """The topic and the id under which it was last seen. None until it has been seen in a queue."""
         self._ended: JobInfo[bytes] | None = None
         """For the parent of a running job, how it has ended."""
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """The pickles of earlier releases have only the task and the id."""
+        _JobOfTask.__init__(self, state["_task"], state["_id"])
+        vars(self).update(state)
 
     @property
     def uuid(self) -> str:

@@ -1,0 +1,58 @@
+"""A task's status in a web view, and a job and its status in a cache."""
+
+import copy
+import json
+import pickle
+from dataclasses import asdict
+
+import msgspec
+import pydantic
+import pytest
+from tests.support.ports import refusing_address
+
+import logmq
+
+mq = logmq.Client(refusing_address())
+
+
+@mq.task
+def double(number: int) -> int:
+    return 2 * number
+
+
+@pytest.fixture
+def job(logmq_own_broker):
+    with logmq_own_broker.attach(mq):
+        job = double.enqueue(4)
+        mq.work(timeout=0, name="secret-host")
+        yield job
+
+
+def test_the_json_of_a_status_lacks_its_record(job):
+    status = job.status()
+    text = json.dumps(asdict(status))
+    assert status.ended.worker == "secret-host"
+    assert "secret-host" not in text
+    for encode in (msgspec.json.encode, pydantic.TypeAdapter(logmq.TaskStatus).dump_json):
+        assert json.loads(encode(status)) == json.loads(text)
+
+    decoded = msgspec.json.decode(text, type=logmq.TaskStatus[int])
+    assert (decoded, decoded.ended) == (status, None)
+
+
+def test_copies_of_a_status_keep_its_record(job):
+    status = job.status()
+    for other in (copy.copy(status), copy.deepcopy(status), pickle.loads(pickle.dumps(status))):
+        assert (other, other.ended) == (status, status.ended)
+
+
+@pytest.mark.parametrize("kind", ["TaskJob", "AsyncTaskJob"])
+async def test_a_job_that_an_earlier_release_has_pickled_works(job, kind):
+    state = f"(V_task\nc{__name__}\ndouble\nV_id\nV{job.id}\nd"
+    loaded = pickle.loads(f"clogmq.api.task_queue.jobs\n{kind}\n)\x81{state}b.".encode("latin-1"))
+    assert vars(loaded) == vars(double.job(job.id))
+    assert (loaded.result() if kind == "TaskJob" else await loaded.result()) == 8
+
+
+def test_a_pickled_job_keeps_all_that_it_knows(job):
+    assert vars(pickle.loads(pickle.dumps(job))) == vars(job)

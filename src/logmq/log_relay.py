@@ -2,16 +2,20 @@
 
 A handler may send to LogMQ, or need a lock that is held by a thread that does. Either way it waits for these threads,
 which therefore must not wait for the handler. All modules get their logger from here.
+
+It also keeps the program's record factory, filters and handlers from failing the code that logs.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import traceback
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
+from typing import Any
 
 from logmq.threads import unpatched
 
@@ -19,6 +23,8 @@ _WAIT_S = 0.25
 """A thread waits this long for the handlers, so that a record usually appears before the call returns."""
 _PENDING_MAX = 1000
 """Records that wait for a handler that is stuck. Beyond that the oldest are dropped."""
+_FIELDS = "_logmq_fields"
+"""The attribute in which a new record carries its fields."""
 
 
 class _Relay:
@@ -48,7 +54,8 @@ class _Relay:
             try:
                 while self._pending:
                     record, context = self._pending.popleft()
-                    context.run(logging.getLogger(record.name).callHandlers, record)
+                    with _printing_errors():
+                        context.run(logging.getLogger(record.name).callHandlers, record)
             finally:
                 self._is_running.release()
             if not (self._pending and self._is_running.acquire(False)):
@@ -62,11 +69,42 @@ _BROKER_RELAYS: dict[int, _Relay] = {}
 """For the processes that have started an embedded broker."""
 
 
-def logger(name: str) -> logging.Logger:
+class Logger(logging.LoggerAdapter[logging.Logger]):
+    """A logger that raises no exceptions, and whose `extra` may have names that the program's record factory uses."""
+
+    def log(self, level: int, msg: object, *args: object, extra: Any = None, **options: Any) -> None:
+        """All other methods for logging call this one."""
+        if self.logger.isEnabledFor(level):
+            options["stacklevel"] = options.get("stacklevel", 1) + 1
+            with _printing_errors():
+                self.logger.log(level, msg, *args, extra=extra and {_FIELDS: extra}, **options)
+
+
+def logger(name: str) -> Logger:
     """The logger of this name, whose records are relayed where that is necessary."""
     found = logging.getLogger(name)
+    if _unpack_fields not in found.filters:
+        found.filters.insert(0, _unpack_fields)  # the program's filters may need the fields
     found.addFilter(_is_handled_here)
-    return found
+    return Logger(found)
+
+
+def _unpack_fields(record: logging.LogRecord) -> bool:
+    """Make each field an attribute. If the record has one of that name already, the field gets a prefix."""
+    attributes = vars(record)
+    for name, value in attributes.pop(_FIELDS, {}).items():
+        attributes[f"logmq_{name}" if name in attributes else name] = value
+    return True
+
+
+@contextmanager
+def _printing_errors() -> Iterator[None]:
+    """Print an exception in place of raising it, as `logging` does for those that it catches itself."""
+    try:
+        yield
+    except Exception:
+        with suppress(OSError, ValueError):  # standard error is closed
+            traceback.print_exc(chain=False)
 
 
 def relay_broker_logging() -> None:
@@ -78,7 +116,7 @@ def relay_broker_logging() -> None:
 def relayed_logging() -> Iterator[None]:
     """Within this block, run the handlers for the client's log records from this thread on a separate thread."""
     thread = _current_thread()
-    logger("asyncio")
+    logging.getLogger("asyncio").addFilter(_is_handled_here)
     _RELAYS[thread] = _Relay()
     try:
         yield

@@ -20,11 +20,9 @@ from typing import TYPE_CHECKING, Any
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.errors import LogMQError, NotAuthorized, UnknownSchedule
-from logmq.log_relay import logger
+from logmq.log_relay import Logger, logger
 
 if TYPE_CHECKING:
-    from logging import Logger
-
     from logmq.api.jobs.blocking import Queue
     from logmq.api.record import Record
     from logmq.api.topic import Topic

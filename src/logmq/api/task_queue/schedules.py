@@ -13,12 +13,11 @@ from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX, Timing
 from logmq.errors import NotAuthorized, UnknownTopic
 
 if TYPE_CHECKING:
-    from logging import Logger
-
     from logmq.api.record import Record
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.task import TaskDefinition
     from logmq.api.topic import Topic
+    from logmq.log_relay import Logger
 
 _DECLARED = f"{GROUP}.declared"
 

@@ -22,7 +22,7 @@ from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S, HTTP_SOCKET_MESSAGE_SIZE_
 from logmq.log_relay import logger
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
 
-LIBRARY_LOG = logger("logmq.protocols.http.uvicorn")
+LIBRARY_LOG = logger("logmq.protocols.http.uvicorn").logger
 """Replaces the loggers of uvicorn and websockets, which belong to the program that the broker may run in."""
 LIBRARY_LOG.setLevel(logging.WARNING)  # else a line or two for each WebSocket
 

@@ -1,6 +1,8 @@
 """Tells a function that is defined again, as after a reload, from another function that has the same name.
 
-A decorator without `functools.wraps` gives all its functions one name, and so does `lambda`.
+A decorator without `functools.wraps` gives all its functions one name, and so does `lambda`. But a factory that is
+called again with other functions can look just like such a decorator. In that case the new task replaces the old one,
+and enqueueing the old one raises, since its jobs would run another function.
 """
 
 from __future__ import annotations
@@ -12,6 +14,8 @@ from functools import partial
 from types import CodeType, FrameType
 from typing import Any
 
+_ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
+
 
 class Identity:
     """What a function was made of when it became a task."""
@@ -21,13 +25,18 @@ class Identity:
         named = inspect.unwrap(function, stop=_wraps_no_function)  # the one whose name `functools.wraps` has passed on
         self._code = named.__code__
         self._wrapped = sorted(map(_path_of, _captured_functions(named)))
-        self._decorated = _decorated_path()
+        self._is_written_by_caller = _is_defining(self._code)
+
+        caller = _caller()
+        self._decorated = _decorated_path(caller)
+        self._caller_code = caller.f_code
+        self._caller_line = caller.f_lineno
 
     def conflict_with(self, earlier: Identity, *, has_own_name: bool) -> str | None:
         """Why this cannot be the earlier function defined again, if it cannot. Call it while the task is defined."""
         if self.path != earlier.path:
             return f"the task {earlier.path}"
-        if self._wrapped != earlier._wrapped and self._is_wrapper():
+        if not has_own_name and self._cannot_be_from_factory(earlier) and self.wraps_other_functions_than(earlier):
             wrapped = ", ".join(path for path in earlier._wrapped if path not in self._wrapped) or "another function"
             return _wrapper_around(wrapped)
         if self._decorated and earlier._decorated and self._decorated != earlier._decorated:
@@ -42,12 +51,22 @@ class Identity:
             return "another lambda; give each task a name="
         return None
 
-    def _is_wrapper(self) -> bool:
-        """A factory that is given other functions in each call defines its task itself, with parameters of its own."""
-        code = self._code
-        takes_anything = code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
-        has_parameters = code.co_argcount or code.co_kwonlyargcount
-        return bool(takes_anything and not has_parameters) or not _is_defining(code)
+    def wraps_other_functions_than(self, other: Identity) -> bool:
+        """Whether the two may be a decorator's functions around different tasks."""
+        if self._wrapped == other._wrapped:
+            return False
+        if not self._is_written_by_caller:
+            return True
+        # A factory that contains the `def` of its task gives it parameters of its own.
+        has_parameters = self._code.co_argcount or self._code.co_kwonlyargcount
+        return bool(self._code.co_flags & _ANY_ARGUMENTS) and not has_parameters
+
+    def _cannot_be_from_factory(self, earlier: Identity) -> bool:
+        if self._caller_code is earlier._caller_code and self._caller_line != earlier._caller_line:
+            return True  # they are defined side by side
+        is_same_def_within_wrapper = self._decorated == earlier._decorated and self._decorated not in {None, self.path}
+        takes_anything = self._code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS
+        return takes_anything and not is_same_def_within_wrapper
 
 
 def _path_of(function: Any) -> str:
@@ -62,12 +81,18 @@ def _wrapper_around(path: str) -> str:
     return f"a decorator's function around {path}; use functools.wraps in it, or give each task a name="
 
 
-def _decorated_path() -> str | None:
-    """The function above whose `def` LogMQ is being called as a decorator, whatever the other decorators make of it."""
-    frame: FrameType | None = inspect.currentframe()
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("logmq."):
+def _caller() -> FrameType:
+    """The frame that has called LogMQ."""
+    frame = inspect.currentframe()
+    assert frame is not None
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("logmq."):
         frame = frame.f_back
-    if frame is None or (line := frame.f_lineno) is None:
+    return frame
+
+
+def _decorated_path(frame: FrameType) -> str | None:
+    """The function above whose `def` a frame is calling a decorator, whatever the other decorators make of it."""
+    if (line := frame.f_lineno) is None:
         return None
 
     # The first line of a function is that of its first decorator.

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 _log = logger("logmq.jobs")
 
 _QUEUE_TOPIC = KeptTopic(None, QUEUE_TOPIC_SETTINGS, GROUP)
+_NAME_REMEDY = "if you need both, give each a name=, or use functools.wraps in their decorator"
 
 
 class Registry:
@@ -58,8 +59,15 @@ class Registry:
             other = task._identity.conflict_with(earlier._identity, has_own_name=task._options.has_own_name)
             if other is not None:
                 raise ValueError(f"the name {task.name!r} already belongs to {other}")
+            if _are_different(earlier, task):
+                _log.warning("task %s replaces one that calls other functions; %s", task.name, _NAME_REMEDY)
             earlier._replacement = task._function
         self.by_name[task.name] = task
+
+    def check_replaced(self, task: TaskDefinition[..., Any]) -> None:
+        """Refuse to enqueue a task whose jobs would run a different one. Raises: ValueError."""
+        if _are_different(task, self.by_name[task.name]):
+            raise ValueError(f"task {task.name} was replaced by one that calls other functions; {_NAME_REMEDY}")
 
     def declared_topics(self) -> set[str]:
         """Those that the decorators name, which a worker serves by default."""
@@ -115,6 +123,11 @@ class Registry:
         if session not in self._knowing_conditions and _have_conditions(messages):
             await require_conditions(session.admin, GROUP)
             self._knowing_conditions.add(session)
+
+
+def _are_different(earlier: TaskDefinition[..., Any], later: TaskDefinition[..., Any]) -> bool:
+    """Whether two tasks may have the same name only by accident."""
+    return not later._options.has_own_name and later._identity.wraps_other_functions_than(earlier._identity)
 
 
 def _have_conditions(messages: Sequence[TaskMessage | Message | Schedule]) -> bool:

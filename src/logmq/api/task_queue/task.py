@@ -187,6 +187,7 @@ class TaskDefinition(Generic[P, R_co]):
     def _encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode a call. Raises: TypeError."""
         if (replacement := self._original._replacement) is not None:
+            self._log._tasks.check_replaced(self)
             self._warn_of_replacement(replacement)
         return self._signature.call_of(args, kwargs)
 

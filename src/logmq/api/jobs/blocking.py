@@ -10,6 +10,7 @@ from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.jobs.direct import DirectThreadWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
 from logmq.api.jobs.state import Hold, WorkPlan
@@ -275,7 +276,8 @@ class Queue(Generic[T]):
         The broker answers as soon as the job ends. If the group's first worker has not started yet, this waits for
         that too. Raises `TimedOut` after `timeout` (seconds or a `timedelta`), which does not affect the job.
         """
-        return self._call(lambda admin: admin.wait(job, wait_seconds(timeout)))._typed(self._codec)
+        with blocking_wait() as watched:
+            return self._call(lambda admin: watched(admin.wait(job, wait_seconds(timeout))))._typed(self._codec)
 
     def pause(self) -> None:
         """Stop handing out jobs until `resume` is called, also across restarts. Running jobs go on, and workers wait.

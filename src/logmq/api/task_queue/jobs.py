@@ -14,6 +14,7 @@ from uuid import UUID
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
+from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
 from logmq.api.task_queue.options import GROUP
 from logmq.arguments import checked
@@ -258,17 +259,22 @@ class _JobOfTask(Generic[R_co]):
         await queue.create()
         return await queue.job(id)
 
-    async def _wait_in(self, admin: Admin, wait_s: float | None, *, is_in_task: bool) -> JobInfo[bytes]:
+    async def _wait_in(
+        self, admin: Admin, wait_s: float | None, uuids: list[str], *, is_in_task: bool
+    ) -> JobInfo[bytes]:
         """As `_wait`, with a warning if the caller keeps a worker busy meanwhile."""
         if not is_in_task:
-            return await self._wait(admin, wait_s)
+            return await self._wait(admin, wait_s, uuids)
         warning = asyncio.get_running_loop().call_later(_SUBTASK_WAIT_S, _warn_once_of_deadlock, self._task.name)
         try:
-            return await self._wait(admin, wait_s)
+            return await self._wait(admin, wait_s, uuids)
         finally:
             warning.cancel()
 
-    async def _wait(self, admin: Admin, wait_s: float | None) -> JobInfo[bytes]:
+    async def _wait(self, admin: Admin, wait_s: float | None, uuids: list[str]) -> JobInfo[bytes]:
+        """Without a timeout, this adds to `uuids` each job that it waits for: this one, and then its original."""
+        if wait_s is None and self._uuid is not None:
+            uuids.append(self._uuid)
         began_s = monotonic()
 
         def rest_s() -> float | None:
@@ -281,7 +287,7 @@ class _JobOfTask(Generic[R_co]):
         job = await self._queue(admin).wait(self._place[1], wait_s if is_placed else rest_s())
         self._check(job)
         original = self._merged_into(job)
-        return job if original is None else await original._wait(admin, rest_s())
+        return job if original is None else await original._wait(admin, rest_s(), uuids)
 
     async def _history(self, admin: Admin) -> list[JobRecord]:
         job = await self._find(admin)
@@ -385,12 +391,18 @@ class TaskJob(_JobOfTask[R_co]):
 
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
         Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
+
+        In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. Without a
+        `timeout`, it raises `RuntimeError` if the job that it waits for is one of those.
         """
         wait_s = wait_seconds(timeout)
         if self._ended is not None:
             return self._result_of(self._ended)
         is_in_task = _is_in_task()  # the client's event loop has another context
-        return self._result_of(self._run(lambda admin: self._wait_in(admin, wait_s, is_in_task=is_in_task)))
+        uuids: list[str] = []
+        with blocking_wait(uuids) as watched:
+            job = self._run(lambda admin: watched(self._wait_in(admin, wait_s, uuids, is_in_task=is_in_task)))
+        return self._result_of(job)
 
     def history(self) -> list[JobRecord]:
         """Return the records of the attempts that have ended, the oldest first."""
@@ -425,7 +437,7 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
         """
         wait_s = wait_seconds(timeout)
-        return self._result_of(self._ended or await self._wait_in(self._admin(), wait_s, is_in_task=_is_in_task()))
+        return self._result_of(self._ended or await self._wait_in(self._admin(), wait_s, [], is_in_task=_is_in_task()))
 
     async def history(self) -> list[JobRecord]:
         """Return the records of the attempts that have ended, the oldest first."""

@@ -58,6 +58,10 @@ class JobTasks:
         task = self._tasks.get(hold)
         return None if task is None else task_stack(task)
 
+    def is_current(self, hold: Hold) -> bool:
+        """Whether the caller runs in the job's own task, and not in one that the job has started."""
+        return self._tasks.get(hold) is asyncio.current_task()
+
     def cancel(self, hold: Hold) -> None:
         """Cancel the job's task, unless it has ended."""
         if (task := self._tasks.get(hold)) is not None:

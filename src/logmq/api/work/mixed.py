@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
+from logmq.api.jobs.blocking_waits import job_loop
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.state import Hold
 from logmq.api.work import to_thread
@@ -80,6 +81,10 @@ class MixedExecutor(ThreadExecutor):
         self.tasks.pool = pool
         self._async_holds: set[Hold] = set()
         """Only the client's event loop changes this."""
+        self._due_cancellations: set[Hold] = set()
+        """The jobs whose tasks the program's event loop has yet to cancel."""
+        self._task_context = self._context.copy()
+        self._task_context.run(job_loop.set, self)
 
     # -- the client's event loop -------------------------------------------------------------------------------------
 
@@ -90,7 +95,7 @@ class MixedExecutor(ThreadExecutor):
             return
         self._async_holds.add(hold)
         self._dispatcher.start_time_limit(hold)
-        self._program_loop.call_soon_threadsafe(self.tasks.start, hold, self._context)
+        self._program_loop.call_soon_threadsafe(self.tasks.start, hold, self._task_context)
 
     def _needed_count(self) -> int:
         return super()._needed_count() - len(self._async_holds)
@@ -103,7 +108,8 @@ class MixedExecutor(ThreadExecutor):
     def cancel(self, hold: Hold) -> None:
         """Cancel the job's task, if it has one."""
         if hold in self._async_holds:
-            self._program_loop.call_soon_threadsafe(self.tasks.cancel, hold)
+            self._due_cancellations.add(hold)
+            self._program_loop.call_soon_threadsafe(self._cancel_task, hold)
 
     def stop_cancelled(self, hold: Hold) -> None:
         """Cancel the job's task. A thread has to notice `is_cancelled` itself."""
@@ -113,7 +119,36 @@ class MixedExecutor(ThreadExecutor):
         self._async_holds.remove(hold)
         self._dispatcher.finish(hold)
 
+    # -- any thread --------------------------------------------------------------------------------------------------
+
+    def calling_job(self) -> Hold | None:
+        """The job whose code is calling this on the program's event loop; None on other threads."""
+        with suppress(RuntimeError):  # this thread has no loop
+            if asyncio.get_running_loop() is self._program_loop:
+                return cast("Hold | None", to_thread.calling_job.get(None))
+        return None
+
+    def is_cancellation_due(self, hold: Hold) -> bool:
+        """Whether the program's event loop will cancel a job as soon as it can."""
+        return hold in self._due_cancellations
+
+    def has_job(self, uuid: str) -> bool:
+        """Whether a job needs the program's event loop in order to end."""
+        unfinished = [hold for hold in self._async_holds.copy() if not hold.is_submitted]
+        return any(hold.log_fields().get("job") == uuid for hold in unfinished)
+
     # -- the program's event loop ------------------------------------------------------------------------------------
+
+    def note_cancelled(self, hold: Hold) -> None:
+        """Spare the job's own task a second cancellation, which would interrupt its clean-up."""
+        if self.tasks.is_current(hold):
+            self._due_cancellations.discard(hold)
+            self.tasks.abandon_calls(hold)
+
+    def _cancel_task(self, hold: Hold) -> None:
+        if hold in self._due_cancellations:
+            self._due_cancellations.remove(hold)
+            self.tasks.cancel(hold)
 
     def _on_task_ended(self, hold: Hold) -> None:
         with suppress(ClientClosed):

@@ -14,14 +14,16 @@ from celery.backends.base import KeyValueStoreBackend
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, TimeoutError
 from celery.result import GroupResult, allow_join_result
+from kombu.exceptions import OperationalError
 from kombu.utils.encoding import ensure_bytes
 from kombu.utils.functional import maybe_list
 
 import logmq
 import logmq.celery.worker
 from logmq.api.reading.key_watches import KeyState
-from logmq.celery.chords import Chord
+from logmq.celery.chords import Chord, Completion
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once, kombu_error, translating_errors
+from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
 from logmq.celery.revocations import end_revocation
 from logmq.log_relay import logger
@@ -79,6 +81,23 @@ class Backend(KeyValueStoreBackend):
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url, "expires": self.expires})
 
     # -- storing -----------------------------------------------------------------------------------------------------
+
+    def store_result(
+        self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **options: Any
+    ) -> Any:
+        """Store the state of a task. An exception that is too large for the topic is shortened."""
+        store_as_it_is = super().store_result
+
+        def store(context: Any, value: Any, text: str | None) -> Any:
+            return store_as_it_is(task_id, value, state, text, context, **options)
+
+        try:
+            return store_to_fit(partial(store, request), state, result, traceback)
+        except OperationalError as error:
+            if not needs_shortening(state, error):
+                raise
+        # With `result_extended`, the request has added the task's arguments.
+        return store_to_fit(partial(store, None), state, result, traceback)
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key, unless it has expired."""
@@ -210,9 +229,13 @@ class Backend(KeyValueStoreBackend):
         """Note that a part has finished, and send the chord's callback if it was the last one."""
         if not (request.id and request.group):
             return
-        entry = ensure_bytes(self.encode([request.id, state, self.encode_result(result, state)]))
         chord = translating_errors(self._chord)(request.group)
-        completion = translating_errors(chord.finish_part)(request.id, request.group_index, entry)
+
+        def finish_part(value: Any, _: str | None) -> Completion | None:
+            entry = ensure_bytes(self.encode([request.id, state, self.encode_result(value, state)]))
+            return translating_errors(chord.finish_part)(request.id, request.group_index, entry)
+
+        completion = store_to_fit(finish_part, state, result)
         if completion is None:
             return
         callback = maybe_signature(request.chord, app=self.app)

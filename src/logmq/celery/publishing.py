@@ -28,6 +28,8 @@ _log = logger(__name__)
 _TRANSIENT_MAX = 10_000
 """Transient messages that may wait to be sent. Beyond that the oldest are dropped."""
 _FLUSH_WAIT_S = 2.0
+_BUFFERED_SIZE_MAX = 64 * 1024
+"""A larger transient message is sent alone, since a buffer drops all that follows a message that is refused."""
 
 _Route = tuple[logmq.Topic[bytes], str | None]
 """A topic, and the key of the record. Only temporary queues need the routing key there."""
@@ -166,4 +168,15 @@ class Publisher:
                 for topic, key in self._routes(rows, exchange, routing_key):
                     if topic.name not in buffers:
                         buffers[topic.name] = stack.enter_context(topic.buffered())
-                    buffers[topic.name].send(body, key=key, headers=headers)
+                    if len(body) <= _BUFFERED_SIZE_MAX:
+                        buffers[topic.name].send(body, key=key, headers=headers)
+                    else:
+                        buffers[topic.name].flush()  # which keeps the order
+                        _send_if_it_fits(topic, body, key, headers)
+
+
+def _send_if_it_fits(topic: logmq.Topic[bytes], body: bytes, key: str | None, headers: dict[str, str]) -> None:
+    try:
+        topic.send(body, key=key, headers=headers)
+    except logmq.MessageTooLarge as error:
+        _log.warning("an event or another transient message was lost: %s", error)

@@ -15,10 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import concurrency, signals
+from celery.app.task import Context
 from celery.exceptions import Ignore, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from kombu.exceptions import OperationalError
 
 from logmq.api.jobs.reasons import printable, reason_text, with_traceback
 from logmq.celery.errors import waiting_out_outages
+from logmq.celery.oversized import is_too_large
 from logmq.celery.reporting import Report
 from logmq.celery.starting import Ticket, run_at_most_once
 from logmq.celery.time_limits import TIME_LIMITS
@@ -131,7 +134,7 @@ class _Execution:
             options[name] = partial(self._report, options[name], observe, resumes_chord)
         options["accept_callback"] = self._on_accepted
         if is_local := _is_local(type(self._pool)):
-            trace = partial(self._run.observing, trace)
+            trace = partial(self._run.observing, partial(_failing_if_too_large, request, trace))
         if _needs_ticket(request):
             self._acknowledge = partial(_acknowledge, request.message, self._run)
             trace = partial(run_at_most_once, Ticket.issue(self._acknowledge, for_other_process=not is_local), trace)
@@ -162,6 +165,22 @@ class _Execution:
                 observe(*args, **kwargs)
             finally:
                 callback(*args, **kwargs)
+
+
+def _failing_if_too_large(request: Request, trace: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Run a task in the main process. If not even its failure can be stored, store the refusal, as `prefork` does.
+
+    That happens with the backend `rpc://`, which does not shorten exceptions.
+    """
+    try:
+        return trace(*args, **kwargs)
+    except OperationalError as error:
+        if not is_too_large(error):
+            raise
+        context = Context(request.request_dict)
+        with waiting_out_outages():
+            request.task.backend.mark_as_failure(request.id, error, request=context, store_result=request.store_errors)
+        return True, ExceptionInfo(), None  # what `trace` returns for a task that has failed
 
 
 def _acknowledge(message: Any, run: _Run) -> bool:

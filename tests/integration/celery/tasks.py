@@ -85,6 +85,11 @@ def large(size):
     return "x" * size
 
 
+@shared_task(name="fail_at_length", autoretry_for=[ValueError], max_retries=1, default_retry_delay=0)
+def fail_at_length():
+    raise ValueError(f"start {os.urandom(600_000).hex()} end", 7)
+
+
 @shared_task(name="record", bind=True)
 def record(self, path, line=None):
     note(path, self.request.hostname if line is None else line)

@@ -8,6 +8,7 @@ calls.py         calls the handler
 contexts.py      the context variables of a job, and the program's set-up and tear-down
 stacks.py        where a job is when it is interrupted
 signals.py       SIGTERM and Ctrl-C
+first_process.py an init process for a command that runs first in a container
 
 blocking.py      what the executors for threads and for processes share
 threads.py       the executor that calls a function on threads

@@ -20,6 +20,7 @@ from logmq.api.async_topic import AsyncTopic
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.state import Hold
 from logmq.api.work.dispatcher import Dispatcher, Executor
+from logmq.api.work.first_process import run_under_init
 from logmq.api.work.options import WorkOptions, work_options
 from logmq.api.work.tasks import task_handle
 from logmq.background import Tasks
@@ -145,6 +146,7 @@ def work(
                     await worker.require_results()
                 return await _work_over_http(worker, attempts, options)
 
+    run_under_init()
     raise SystemExit(asyncio.run(serve()))
 
 

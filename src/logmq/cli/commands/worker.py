@@ -21,6 +21,7 @@ from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.options import queue_topic
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
+from logmq.api.work.first_process import run_under_init_if_safe
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
 from logmq.client.errors import CannotConnect, ProtocolViolation
@@ -70,6 +71,7 @@ def worker(application: str, queues: tuple[str, ...], reload: bool, lifespan: st
 
     Ctrl-C or SIGTERM waits for the running tasks; a second one gives them back to their queue.
     """
+    run_under_init_if_safe()
     sys.path.insert(0, str(Path.cwd()))
     _client.cache_clear()  # a program may run this command more than once
     log = _client(application)

@@ -1,0 +1,107 @@
+"""The worker commands as the first process of a container."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from tests.integration.broker import environment
+from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
+from tests.support.waiting import until
+
+import logmq
+
+pytestmark = pytest.mark.needs("namespaces")
+
+JOB = """
+(true & echo $! > orphans); (setsid true & echo $! >> orphans)
+for id in $(cat orphans); do while [ -e /proc/$id ]; do sleep 0.02; done; done
+touch reaped
+while [ ! -e go ]; do sleep 0.02; done
+exit 3
+"""
+TASK = """
+def run():
+    import subprocess
+    print("exit code", subprocess.run(["sh", "job"]).returncode, flush=True)
+"""
+APP = f"import logmq\nmq = logmq.Client()\n@mq.task{TASK}run.using(dedup_id='once').enqueue()"
+SETTINGS = "INSTALLED_APPS = ['logmq.django']\nTASKS = {'default': {'BACKEND': 'logmq.django.TaskBackend'}}"
+LOGMQ = [sys.executable, "-m", "logmq"]
+
+
+@pytest.fixture
+def container(logmq_own_broker, tmp_path):
+    @contextmanager
+    def running(*command):
+        variables = {"LOGMQ_SERVER": logmq_own_broker.address, "PYTHONPATH": str(Path(logmq.__file__).parents[1])}
+        with subprocess.Popen(
+            ["unshare", "--pid", "--kill-child", "--mount-proc", "setsid", *command],
+            cwd=tmp_path,
+            env=environment(variables),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    (tmp_path / "job").write_text(JOB)
+    return running
+
+
+def check_worker(process, directory: Path) -> None:
+    """Orphans are collected, Ctrl-C counts once, and the job gets the exit code of its own child."""
+    until((directory / "reaped").exists)
+    first_process = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+    os.killpg(first_process, signal.SIGINT)
+    assert any("waiting for running jobs" in line for line in process.stdout)
+    (directory / "go").touch()
+    assert "exit code 3" in process.stdout.read()
+    assert process.wait() == 0
+
+
+def test_logmq_work_reaps_however_busy_it_is(container, logmq_own_broker, tmp_path):
+    """The command fills the worker's standard error, which holds up its event loop until the test reads."""
+    logmq_own_broker.topic("jobs").send(b"")
+    script = "yes | head -c 100000 >&2; . ./job"
+    with container(*LOGMQ, "work", "jobs", "--group=g", "--", "sh", "-c", script) as process:
+        check_worker(process, tmp_path)
+
+
+@pytest.mark.parametrize("flag", ["--concurrency=2", "--processes=1"])
+def test_logmq_worker_reaps(container, tmp_path, flag):
+    (tmp_path / "app.py").write_text(APP)
+    with container(*LOGMQ, "worker", "app:mq", flag) as process:
+        check_worker(process, tmp_path)
+
+
+@pytest.mark.needs("namespaces", *([] if HAS_DJANGO_6 else ["django-6"]))
+def test_djangos_worker_reaps(container, tmp_path):
+    (tmp_path / "settings.py").write_text(SETTINGS)
+    (tmp_path / "app.py").write_text(f"from django.tasks import task\n@task{TASK}")
+    django = [sys.executable if HAS_DJANGO_6 else DJANGO_ENVIRONMENT / "venv/bin/python", "-m", "django"]
+    with container(*django, "shell", "--settings=settings", "-c", "import app; app.run.enqueue()") as process:
+        assert process.wait() == 0
+    with container(*django, "logmq_worker", "--settings=settings") as process:
+        check_worker(process, tmp_path)
+
+
+@pytest.mark.parametrize(("ending", "code"), [("os._exit(7)", 7), ("os.kill(os.getpid(), 9)", 137)])
+def test_the_container_gets_the_workers_exit_code(container, tmp_path, ending, code):
+    (tmp_path / "app.py").write_text(f"import os; {ending}")
+    with container(*LOGMQ, "worker", "app:mq") as process:
+        assert process.wait() == code
+
+
+@pytest.mark.parametrize("start", ["threading.Thread(target=signal.pause).start()", "os.fork() or signal.pause()"])
+def test_a_program_with_threads_or_children_is_not_forked(container, tmp_path, start):
+    (tmp_path / "app.py").write_text("import os; os._exit(40 + os.getpid())")
+    program = f"import os, signal, threading; {start}; from logmq.cli.main import main; main(['worker', 'app:mq'])"
+    with container(sys.executable, "-c", program) as process:
+        assert process.wait() == 41

@@ -21,6 +21,7 @@ from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import Work, task_work_options
 from logmq.api.work.contexts import Lifespan
+from logmq.api.work.first_process import run_under_init_if_safe
 from logmq.config.quantities import parse_duration, parse_size
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner
 from logmq.django.backend import TaskBackend
@@ -63,6 +64,7 @@ class Command(BaseCommand):
     def run_from_argv(self, argv: list[str]) -> None:
         """Django calls this for the command line, and not for `call_command`."""
         self._is_the_program = True
+        run_under_init_if_safe()
         super().run_from_argv(argv)
 
     def add_arguments(self, parser: ArgumentParser) -> None:

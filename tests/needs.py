@@ -14,7 +14,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tests.faults import loop_disk, small_disk, strace
-from tests.support import mariadb, postgresql
+from tests.support import mariadb, pgbouncer, postgresql
 
 ROOT = Path(__file__).parents[1]
 _CACHE = Path.home() / ".cache"
@@ -91,6 +91,7 @@ CHECKS: dict[str, Callable[[], str]] = {
     "chromium": _chromium,
     "faketime": lambda: "" if LIBFAKETIME else "libfaketime is not installed",
     "mariadb": lambda: "" if mariadb.program() else "MariaDB is not installed",
+    "pgbouncer": lambda: "" if pgbouncer.program() else "PgBouncer is not installed",
     "postgresql": lambda: "" if postgresql.programs() else "PostgreSQL is not installed",
     "seaweed": partial(_programs, "weed"),
     "git-checkout": _checkout,

@@ -1,7 +1,8 @@
 """What the relay of an outbox has to do in each database, so that it and the application never wait for each other.
 
 In all of them, the relay has a connection of its own in autocommit mode. It holds no lock between two statements, so
-it blocks nobody if its process is frozen or its machine is lost.
+it blocks nobody if its process is frozen or its machine is lost. sqlalchemy/connection.py has the exception: engines
+whose settings last only for a transaction.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ _SQLITE_BUSY_OR_LOCKED = {5, 6, 262}
 """SQLITE_BUSY, SQLITE_LOCKED and SQLITE_LOCKED_SHAREDCACHE."""
 _POSTGRESQL_CONFLICTS = {"40001", "40P01"}
 """A serialization failure and a deadlock."""
+_POSTGRESQL_NAME_ERRORS = ("26", "42")
+"""The classes of errors for a prepared statement, a table, a setting or a privilege that is missing."""
 
 
 def mysql_delete_hint(table_name: str) -> str:
@@ -89,6 +92,14 @@ def is_sqlite_locked(error: Exception) -> bool:
 
 def is_conflict(error: Exception) -> bool:
     """Whether a statement has had no effect because of a concurrent one, so that it can simply be repeated."""
+    return _sqlstate(error) in _POSTGRESQL_CONFLICTS or is_sqlite_locked(error)
+
+
+def may_lack_session(error: Exception) -> bool:
+    """Whether PostgreSQL may have refused a statement for lack of something that an earlier one has set up."""
+    return _sqlstate(error).startswith(_POSTGRESQL_NAME_ERRORS)
+
+
+def _sqlstate(error: Exception) -> str:
     cause = error.__cause__
-    state = getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None)
-    return state in _POSTGRESQL_CONFLICTS or is_sqlite_locked(error)
+    return getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None) or ""

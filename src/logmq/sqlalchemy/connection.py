@@ -1,19 +1,28 @@
-"""The connection of a relay. api/outbox_databases.py explains its settings."""
+"""The connection of a relay. api/outbox_databases.py explains its settings.
+
+An engine's listeners may select a schema or a role. MySQL and SQLite keep that for the whole session. PostgreSQL may
+forget it at the end of the transaction, after SET LOCAL or behind PgBouncer, so there the relay chooses a `_Mode`.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Any, Protocol, TypeVar
 
 import sqlalchemy as sa
 
-from logmq.api.outbox_databases import MYSQL_ISOLATION, mysql_write, sqlite_write
+from logmq.api.outbox import OUTBOX_CLAIM_MS
+from logmq.api.outbox_databases import MYSQL_ISOLATION, may_lack_session, mysql_write, sqlite_write
 
 T = TypeVar("T")
 
 _MYSQL = ("mysql", "mariadb")
+_POSTGRESQL_SCOPE = "SELECT current_setting('search_path'), current_user"
+_POSTGRESQL_LIMIT_LOCKS = f"SELECT set_config('idle_in_transaction_session_timeout', '{OUTBOX_CLAIM_MS}', true)"
+"""Makes the server end this transaction if the relay is frozen or lost before its commit."""
 
 
 class RelayConnection(Protocol):
@@ -47,64 +56,162 @@ def relay_connection(engine: sa.Engine) -> RelayConnection:
     return _OnOwnLoop(connection) if engine.dialect.is_async else connection
 
 
+def configuration_of(engine: sa.Engine) -> object:
+    """What a relay's connection takes from the engine when it is opened. If this changes, it has to be opened again."""
+    pool = engine.pool
+    events = (
+        engine.dialect.dispatch.do_connect,
+        pool.dispatch.connect,
+        pool.dispatch.checkout,
+        engine.dispatch.engine_connect,
+        engine.dispatch.begin,
+        engine.dispatch.before_execute,
+        engine.dispatch.before_cursor_execute,
+    )
+    return pool, engine.get_execution_options(), [list(listeners) for listeners in events]
+
+
+class _Mode(Enum):
+    """What surrounds each statement. The later ones cost more, and are closer to what the application does."""
+
+    AUTOCOMMIT = auto()
+    TRANSACTION = auto()
+    CHECKOUT = auto()
+    """A transaction on a connection that has just been taken from the pool, as in `with engine.begin()`."""
+
+
 class _OwnConnection:
-    """Has the engine's settings and listeners, but does not depend on its pool or its isolation level."""
+    """Has the engine's settings and listeners, but comes from a copy of its pool."""
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
+        self._dialect_name = engine.dialect.name
+        self._pool: sa.Pool | None = None
         self._connection: sa.Connection | None = None
-        self._has_autocommit = True
+        self._mode = _Mode.AUTOCOMMIT
+        self._trusts_session = True
 
     def read(self, statement: sa.Executable, values: dict[str, int]) -> list[Any]:
-        connection = self._connected()
-        rows = list(connection.execute(statement, values))
-        self._commit(connection)
-        return rows
+        return self._run(lambda connection: list(connection.execute(statement, values)))
 
     def write(self, statement: sa.Executable) -> int:
-        connection = self._connected()
-        if self._engine.dialect.name == "sqlite":
-            with sqlite_write(connection.exec_driver_sql):
-                return connection.execute(statement).rowcount
-        if self._engine.dialect.name in _MYSQL:
-            with mysql_write(connection.exec_driver_sql):
-                return connection.execute(statement).rowcount
-        count = connection.execute(statement).rowcount
-        self._commit(connection)
-        return count
+        return self._run(lambda connection: self._write(connection, statement))
 
     def close(self) -> None:
         connection, self._connection = self._connection, None
+        pool, self._pool = self._pool, None
+        self._trusts_session = True
         if connection is not None:
             connection.invalidate()  # which closes it, even if it is broken
             connection.close()
+        if pool is not None:
+            pool.dispose()
 
-    def _commit(self, connection: sa.Connection) -> None:
-        if not self._has_autocommit:
-            connection.commit()
+    def _write(self, connection: sa.Connection, statement: sa.Executable) -> int:
+        if self._dialect_name == "sqlite":
+            with sqlite_write(connection.exec_driver_sql):
+                return connection.execute(statement).rowcount
+        if self._dialect_name in _MYSQL:
+            with mysql_write(connection.exec_driver_sql):
+                return connection.execute(statement).rowcount
+        if self._dialect_name == "postgresql" and self._mode is not _Mode.AUTOCOMMIT:
+            connection.exec_driver_sql(_POSTGRESQL_LIMIT_LOCKS).close()
+        return connection.execute(statement).rowcount
 
-    def _connected(self) -> sa.Connection:
-        if self._connection is None:
-            engine = self._engine
-            if engine.dialect.server_version_info is None and not engine.dialect.is_async:
-                engine.connect().close()  # other threads wait for the first connection only if it is from their pool
-            self._connection = sa.Connection(engine, engine.pool.recreate().connect())
-            self._set_up(self._connection)
-        return self._connection
-
-    def _set_up(self, connection: sa.Connection) -> None:
-        connection.commit()  # a listener may have run a statement
+    def _run(self, step: Callable[[sa.Connection], T]) -> T:
         try:
-            connection.execution_options(isolation_level="AUTOCOMMIT", stream_results=False)
-        except (sa.exc.ArgumentError, NotImplementedError):  # a third-party dialect may lack it
-            self._has_autocommit = False
-        connection.begin()  # only for SQLAlchemy, and never ended: some drivers would send each COMMIT
+            return self._run_once(step)
+        except sa.exc.DBAPIError as error:
+            if not (self._dialect_name == "postgresql" and self._trusts_session and may_lack_session(error)):
+                raise
 
-        name = connection.dialect.name
-        if name in _MYSQL:
+        # Behind PgBouncer, asyncpg's prepared statements get lost, unless the pool closes each connection after use.
+        self.close()
+        self._trusts_session = False
+        return self._run_once(step)
+
+    def _run_once(self, step: Callable[[sa.Connection], T]) -> T:
+        connection = self._connection or self._connect()
+        if self._mode is _Mode.AUTOCOMMIT:
+            return step(connection)
+
+        try:
+            with connection.get_transaction() or connection.begin():  # a listener may have begun it
+                return step(connection)
+        finally:
+            if self._mode is _Mode.CHECKOUT:
+                self._connection = None
+                connection.close()
+
+    def _connect(self) -> sa.Connection:
+        if self._pool is None:
+            _initialize_dialect(self._engine)
+            self._pool = self._engine.pool.recreate()
+        connection = self._connection = sa.Connection(self._engine, self._pool.connect())
+        connection.execution_options(stream_results=False, yield_per=0)
+
+        if self._dialect_name == "postgresql":
+            self._mode = self._set_up_postgresql(connection)
+        else:
+            self._mode = self._set_up_other(connection)
+        return connection
+
+    def _set_up_postgresql(self, connection: sa.Connection) -> _Mode:
+        driver_connection: Any = connection.connection.driver_connection
+        if connection.dialect.driver == "psycopg":
+            # Behind PgBouncer, the name of a prepared statement may stand for that of another client.
+            driver_connection.prepare_threshold = None
+
+        if not self._trusts_session or _may_be_in_transaction(connection):
+            return _Mode.CHECKOUT
+        if self._engine.dispatch.begin:
+            return _Mode.TRANSACTION
+
+        # Most listeners for statements only observe them, but one may also run SET LOCAL.
+        scope = connection.exec_driver_sql(_POSTGRESQL_SCOPE).one()
+        mode = _try_autocommit(connection)
+        if connection.exec_driver_sql(_POSTGRESQL_SCOPE).one() == scope:
+            return mode
+        connection.rollback()
+        connection.execution_options(isolation_level="READ COMMITTED")
+        return _Mode.TRANSACTION
+
+    def _set_up_other(self, connection: sa.Connection) -> _Mode:
+        mode = _try_autocommit(connection)
+        if self._dialect_name in _MYSQL:
             connection.exec_driver_sql(MYSQL_ISOLATION)
-        elif name == "sqlite" and _is_in_transaction(connection.connection.driver_connection):
+        elif self._dialect_name == "sqlite" and _is_in_transaction(connection.connection.driver_connection):
             connection.exec_driver_sql("COMMIT")  # a listener or the driver's own setting has begun one
+        return mode
+
+
+def _initialize_dialect(engine: sa.Engine) -> None:
+    """The first connection does that. Other threads wait for it only if it is from their pool."""
+    if engine.dialect.server_version_info is None and not engine.dialect.is_async:
+        with engine.connect() as first:
+            first.scalar(sa.select(1))  # behind PgBouncer, pg8000 cannot commit without a statement
+            first.commit()  # it stays in that pool, and a rollback would undo what listeners have set
+
+
+def _may_be_in_transaction(connection: sa.Connection) -> bool:
+    """Whether a listener may have begun one on a connection to PostgreSQL that has just come out of its pool."""
+    driver_connection: Any = connection.connection.driver_connection
+    if connection.dialect.driver == "asyncpg":
+        return bool(driver_connection.is_in_transaction())
+    if connection.dialect.driver in ("psycopg", "psycopg2"):
+        return bool(driver_connection.info.transaction_status)  # 0 is idle
+    return True  # pg8000 does not tell, and behind PgBouncer it needs a transaction anyway
+
+
+def _try_autocommit(connection: sa.Connection) -> _Mode:
+    connection.connection.commit()  # SQLAlchemy does not know of the statements that the pool's listeners have run
+    connection.rollback()  # only for SQLAlchemy
+    try:
+        connection.execution_options(isolation_level="AUTOCOMMIT")
+    except (sa.exc.ArgumentError, NotImplementedError):  # a third-party dialect may lack it
+        return _Mode.TRANSACTION
+    connection.begin()  # only for SQLAlchemy, and never ended: some drivers would send each COMMIT
+    return _Mode.AUTOCOMMIT
 
 
 class _SharedConnection:

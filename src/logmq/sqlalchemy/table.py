@@ -9,7 +9,7 @@ import sqlalchemy as sa
 
 from logmq.api.outbox import Message, Row, decode_message, message_range
 from logmq.api.outbox_databases import mysql_delete_hint
-from logmq.sqlalchemy.connection import is_shared, relay_connection
+from logmq.sqlalchemy.connection import configuration_of, is_shared, relay_connection
 
 _MESSAGE_SIZE_MAX = 2**32 - 1
 """Makes MySQL choose LONGBLOB. The limit that counts is the broker's."""
@@ -48,6 +48,8 @@ class OutboxTable:
     def __init__(self, table: sa.Table, engine: sa.Engine) -> None:
         self.is_shared = is_shared(engine)
         self._table = table
+        self._engine = engine
+        self._configuration = configuration_of(engine)
         self._connection = relay_connection(engine)
         columns = table.c
         self._oldest = (  # built once, since an idle worker does nothing else
@@ -59,6 +61,11 @@ class OutboxTable:
 
     def oldest(self, now_ms: int, count_max: int) -> dict[int, int]:
         """The claims on the oldest rows, by id."""
+        # Only here, at the start of a batch: with other settings, its ids might mean the rows of another table.
+        if (configuration := configuration_of(self._engine)) != self._configuration:
+            self._configuration = configuration
+            self.disconnect()
+
         rows = self._connection.read(self._oldest, {"now_ms": now_ms, "count_max": count_max})
         return {row.id: row.claimed_until_ms for row in rows}
 

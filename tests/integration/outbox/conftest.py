@@ -8,6 +8,7 @@ import pytest
 import sqlalchemy as sa
 from tests.integration.outbox.shop import new_shop
 from tests.support.mariadb import mariadb_server
+from tests.support.pgbouncer import pgbouncer_before
 from tests.support.postgresql import postgresql_server
 
 _SERVERS = [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("postgresql", "mariadb")]
@@ -25,6 +26,14 @@ def mariadb():
         yield f"mysql+pymysql://root@localhost/mysql?unix_socket={socket}"
 
 
+def _create_database(server_url: str) -> str:
+    name = f"test_{uuid4().hex}"
+    server = sa.create_engine(server_url, isolation_level="AUTOCOMMIT", poolclass=sa.NullPool)
+    with server.connect() as connection:
+        connection.exec_driver_sql(f"CREATE DATABASE {name}")
+    return server.url.set(database=name).render_as_string()
+
+
 @pytest.fixture
 def new_database(request, tmp_path):
     """A function that creates an empty database of the given kind, and returns its URL."""
@@ -32,11 +41,7 @@ def new_database(request, tmp_path):
     def create(kind: str) -> str:
         if kind == "sqlite":
             return f"sqlite:///{tmp_path}/app.db"
-        name = f"test_{uuid4().hex}"
-        server = sa.create_engine(request.getfixturevalue(kind), isolation_level="AUTOCOMMIT", poolclass=sa.NullPool)
-        with server.connect() as connection:
-            connection.exec_driver_sql(f"CREATE DATABASE {name}")
-        return server.url.set(database=name).render_as_string()
+        return _create_database(request.getfixturevalue(kind))
 
     return create
 
@@ -49,6 +54,19 @@ def database_url(request, new_database) -> str:
 @pytest.fixture(params=_SERVERS)
 def server_url(request, new_database) -> str:
     return new_database(request.param)
+
+
+@pytest.fixture(scope="module")
+def shared_url(postgresql) -> str:
+    """One database for all tests of a file, which is quicker."""
+    return _create_database(postgresql)
+
+
+@pytest.fixture
+def pgbouncer_url(shared_url):
+    url = sa.make_url(shared_url)
+    with pgbouncer_before(url.query["host"]) as socket_directory:
+        yield url.update_query_dict({"host": socket_directory}).render_as_string()
 
 
 @pytest.fixture

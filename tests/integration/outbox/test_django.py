@@ -46,3 +46,27 @@ def test_on_a_server(tmp_path, server_url, module):
     if url.get_backend_name() == "mysql":
         database["OPTIONS"] = {"isolation_level": "read uncommitted"}
     check_cases(tmp_path, [module], database)
+
+
+def check_tenant(directory, url: str, *arguments: str) -> None:
+    parsed = sa.make_url(url)
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "HOST": parsed.query["host"],
+        "USER": parsed.username,
+        "NAME": parsed.database,
+    }
+    variables = {"PYTHONPATH": ROOT / "src", "DJANGO_SETTINGS_MODULE": "settings", "DATABASE": json.dumps(database)}
+    code, output = run([PYTHON, PROJECT / "tenant.py", *arguments], cwd=directory, variables=variables)
+    assert code == 0, output
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("mode", ["autocommit", "manual"])
+def test_a_receiver_of_connection_created_applies(tmp_path, new_database, mode):
+    check_tenant(tmp_path, new_database("postgresql"), "receiver", mode)
+
+
+@pytest.mark.needs("postgresql", "pgbouncer")
+def test_behind_pgbouncer(tmp_path, pgbouncer_url):
+    check_tenant(tmp_path, pgbouncer_url)

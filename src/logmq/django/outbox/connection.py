@@ -59,7 +59,9 @@ class RelayConnection:
         if connection.connection is self._prepared or connection.in_atomic_block:
             return
 
-        connection.set_autocommit(True)  # despite the setting AUTOCOMMIT
+        if not connection.get_autocommit():  # because of the setting AUTOCOMMIT
+            connection.commit()  # a receiver of `connection_created` may have run a statement
+            connection.set_autocommit(True)
         with connection.cursor() as cursor:
             if connection.vendor == "mysql":
                 cursor.execute(MYSQL_ISOLATION)

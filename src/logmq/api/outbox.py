@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, Protocol, TypeVar
 import msgspec
 
 from logmq.api import hooks
+from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.record import Record
 from logmq.api.session.handles import TopicHandle
@@ -88,7 +89,7 @@ class Message(msgspec.Struct, frozen=True):
 def encode_message(id: str, topic: TopicHandle[Any], value: bytes, key: bytes | None, headers: Any) -> bytes:
     """The column `message` of a new row, whose `id` is unique. It carries the trace of the caller."""
     with hooks.sending(hooks.SendCall(topic, headers, value, is_deferred=True)) as call:
-        pairs = [(name, text.encode() if isinstance(text, str) else text) for name, text in call.headers or ()]
+        pairs = header_bytes(call.headers or [])
 
     pairs.append((_OUTBOX_ID, id.encode()))
     if all(name != DEDUP_ID for name, _ in pairs):

@@ -30,10 +30,11 @@ from logmq.api import hooks
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.record import Record
+from logmq.api.sending.sender import _REQUEST_LIMIT
 from logmq.api.session.handles import TopicHandle
-from logmq.client.errors import SendError
+from logmq.client.errors import OutcomeUnknown, SendError, ServerError
 from logmq.clock import monotonic
-from logmq.errors import MessageTooLarge, RequestError, UnknownTopic
+from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.records.job_headers import DEDUP_ID, has_conditions
 
@@ -62,6 +63,8 @@ _CONFLICT_RETRIES = 2
 _CONFLICT_PAUSE_S = 0.01
 _OUTBOX_ID = "logmq-outbox-id"
 """The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
+_MESSAGE_REFUSALS = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
+"""The broker's other refusals apply to all messages of a topic."""
 _ERROR_PAUSE_S = 1.0
 _WAIT_S = 5.0
 """How long a worker waits for its relay when it starts and when it stops."""
@@ -280,17 +283,22 @@ class Relay(ABC):
 
         by_topic = defaultdict[str, list[Row]](list)
         for row in self._execute(self._table.rows, ids):
-            by_topic[row.topic].append(row)
+            try:
+                decode_message(row.message)
+            except (msgspec.DecodeError, UnicodeDecodeError) as error:
+                _log.error("cannot decode the jobs in rows %s of the outbox, which stay there: %s", [row.id], error)
+                self._postpone([row.id], until_ms, forget_tries=False)
+            else:
+                by_topic[row.topic].append(row)
         for topic, rows in by_topic.items():
             self._relay_rows(topic, rows, until_ms)
         return True
 
     def _relay_rows(self, topic: str, rows: list[Row], claimed_until_ms: int) -> None:
-        def postpone(refused: list[Row], error: RequestError, *, forget_tries: bool) -> None:
+        def postpone(refused: list[Row], error: BaseException, *, forget_tries: bool) -> None:
             ids = [row.id for row in refused]
             _log.error("topic %r refuses the jobs in rows %s of the outbox, which stay there: %s", topic, ids, error)
-            retry_ms = self._now_ms() + OUTBOX_RETRY_MS
-            self._execute(self._table.postpone, ids, claimed_until_ms, retry_ms, forget_tries=forget_tries)
+            self._postpone(ids, claimed_until_ms, forget_tries=forget_tries)
 
         try:
             self.prepare(topic, rows[0].message)
@@ -305,8 +313,13 @@ class Relay(ABC):
         if sent:
             self._execute(self._table.delete, [row.id for row in sent])
         for row in rows:
-            if row.id in refusals:  # it is not in the topic, so later tries need not search ever further back
-                postpone([row], refusals[row.id], forget_tries=True)
+            if (refusal := refusals.get(row.id)) is not None:
+                # If it is certainly not in the topic, later tries need not search ever further back.
+                postpone([row], refusal, forget_tries=isinstance(refusal, RequestError))
+
+    def _postpone(self, ids: list[int], claimed_until_ms: int, *, forget_tries: bool) -> None:
+        retry_ms = self._now_ms() + OUTBOX_RETRY_MS
+        self._execute(self._table.postpone, ids, claimed_until_ms, retry_ms, forget_tries=forget_tries)
 
     def stored_jobs(self, topic: str, rows: Sequence[Row]) -> dict[int, Record[bytes]]:
         """The first message of each of these rows that has one in the topic, by the row's id."""
@@ -324,20 +337,20 @@ class Relay(ABC):
                     break
         return found
 
-    def _send(self, topic: str, rows: list[Row]) -> dict[int, RequestError]:
+    def _send(self, topic: str, rows: list[Row]) -> dict[int, BaseException]:
         """Send the jobs in order, and return the errors of those that the broker does not take, by the row's id."""
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
         messages = {row.id: decode_message(row.message) for row in rows}
-        refusals: dict[int, RequestError] = {}
+        refusals: dict[int, BaseException] = {}
         try:
             self._log._tasks.require_conditions(self._log, list(messages.values()))
         except RequestError as error:
             refusals = {id: error for id, message in messages.items() if has_conditions(message.headers)}
 
         ids = [id for id in messages if id not in refusals]
-        too_large = send_all(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms))
-        return refusals | {ids[index]: error for index, error in too_large.items()}
+        by_index = send_all(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms))
+        return refusals | {ids[index]: error for index, error in by_index.items()}
 
     def _topic(self, name: str) -> Topic[bytes]:
         topic = self._log.topic(name)
@@ -345,27 +358,34 @@ class Relay(ABC):
         return topic
 
 
-def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | None) -> dict[int, MessageTooLarge]:
-    """Send messages in order, and return the errors of those that are too large, by index. Others may be repeated."""
+def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | None) -> dict[int, BaseException]:
+    """Send messages in order, and return the errors of those that the broker does not take, by index.
 
-    def send(batch: Sequence[Message]) -> None:
+    Raises: LogMQError: the failure is not that of a single message.
+    """
+    refusals = {}
+    unsent = list(enumerate(messages))
+    while unsent:
         try:
             with topic.buffered() as buffer:
-                for message in batch:
+                for _, message in unsent:
                     buffer.send(message.value, key=message.key, headers=message.headers, timestamp=time)
         except SendError as error:
-            raise (error.__cause__ or error) from None
+            cause = error.__cause__ or error
+            unsent = [one for number, one in enumerate(unsent) if number not in error.stored]
+            index, failed = unsent.pop(0)
+            if not _is_caused_by(failed, cause):
+                raise cause from None
+            refusals[index] = cause
+        else:
+            break
+    return refusals
 
-    too_large = {}
-    try:
-        send(messages)
-    except MessageTooLarge:
-        for index, message in enumerate(messages):
-            try:
-                send([message])
-            except MessageTooLarge as error:
-                too_large[index] = error
-    return too_large
+
+def _is_caused_by(message: Message, error: BaseException) -> bool:
+    if isinstance(error, OutcomeUnknown):
+        return len(message.value) > _REQUEST_LIMIT
+    return isinstance(error, ServerError) and error.code in _MESSAGE_REFUSALS
 
 
 def _time(time_ms: int) -> datetime:

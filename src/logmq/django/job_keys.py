@@ -67,7 +67,9 @@ class JobKeys:
             topic = self._results.topic(first_kind(call), self._options.first_lifetime_s(call))
             by_topic[topic].append(Message(call.id, value, key_of(f"outbox:{call.id}"), headers))
         for topic, messages in by_topic.items():
-            send_all(topic, messages, None)
+            for refusal in send_all(topic, messages, None).values():
+                if not isinstance(refusal, logmq.MessageTooLarge):
+                    raise refusal
 
     def relayed(self, id: str) -> Result | None:
         """What `save_relayed` has stored, unless it has expired."""

@@ -13,7 +13,9 @@ from django.test import TransactionTestCase
 from orders import ship, shipped
 
 import logmq.testing
+from logmq.api.outbox import decode_message, encode_message
 from logmq.django.outbox.models import OutboxJob
+from logmq.records.job_headers import DUE
 
 
 def work():
@@ -71,6 +73,19 @@ class Outbox(TransactionTestCase):
         with self.assertLogs("logmq.outbox", "ERROR"):
             self.assertTrue(relay_batch())
         self.assertEqual((work(), OutboxJob.objects.count()), ([1, 2], 1))
+
+    def test_invalid_rows_stay_and_hold_up_no_other(self):
+        damaged, _, refused, _ = (OutboxJob.objects.get(result_id=ship.enqueue(order).id) for order in range(4))
+        damaged.message = b"damaged"
+        damaged.save()
+        value = decode_message(refused.message).value
+        topic = self.broker.topic(refused.topic)
+        refused.message = encode_message(refused.result_id, topic, value, None, [(DUE, b"never")])
+        refused.save()
+
+        with self.assertLogs("logmq.outbox", "ERROR"):
+            self.assertTrue(relay_batch())
+        self.assertEqual((work(), OutboxJob.objects.count()), ([1, 3], 2))
 
     def test_kill_9_at_each_step(self):
         """The next worker starts when the queue has forgotten the deduplication ids."""

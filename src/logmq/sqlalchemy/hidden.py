@@ -6,6 +6,8 @@ That is inside a transaction that the test will roll back, or in a test database
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -16,14 +18,13 @@ from logmq.api.outbox import Message, decode_message
 from logmq.api.outbox_testing import HiddenJob, hidden_jobs
 from logmq.sqlalchemy.connection import is_in_memory, is_shared
 
-_lock = threading.Lock()
-
 
 class HiddenRows:
     """Those of one outbox. Thread-safe."""
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
+        self._relaying = threading.Lock()
         self._added: WeakKeyDictionary[orm.Session, list[tuple[Any, str, bytes]]] = WeakKeyDictionary()
         """For each session, the rows since its last commit, with their topics and messages."""
 
@@ -37,20 +38,24 @@ class HiddenRows:
             sa.event.listen(session, "after_commit", self._on_commit)
         self._added[session].append((row, row.topic, row.message))
 
-    def take(self) -> list[HiddenJob]:
-        """Return the jobs that are waiting, once."""
+    def relay(self, send: Callable[[HiddenJob], None]) -> None:
+        """Send each waiting job once. Like a row, it is removed only afterwards, so that a lookup always finds it."""
         if not hidden_jobs:
-            return []
-        with _lock:
-            own = [job for job in hidden_jobs if job.outbox is self]
-            for job in own:
-                hidden_jobs.remove(job)
-        return [job for job in own if job.is_current()]
+            return
+        with self._relaying:
+            for job in self._own_jobs():
+                if job.is_current():
+                    send(job)
+                with suppress(ValueError):  # the test has ended meanwhile
+                    hidden_jobs.remove(job)
 
     def find(self, id: str) -> Message | None:
         """The waiting job with this id, if there is one."""
-        own = [decode_message(job.message) for job in list(hidden_jobs) if job.outbox is self and job.is_current()]
-        return next((message for message in own if message.id == id), None)
+        messages = [decode_message(job.message) for job in self._own_jobs() if job.is_current()]
+        return next((message for message in messages if message.id == id), None)
+
+    def _own_jobs(self) -> list[HiddenJob]:
+        return [job for job in hidden_jobs.copy() if job.outbox is self]
 
     def _on_commit(self, session: orm.Session) -> None:
         if session.in_nested_transaction():  # it has only released a savepoint

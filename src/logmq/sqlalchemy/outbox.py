@@ -10,12 +10,13 @@ from sqlalchemy import orm
 
 from logmq.api.arguments.values import Duration
 from logmq.api.outbox import Message, Relay, decode_message, encode_message, send_all
-from logmq.api.outbox_testing import test_brokers
+from logmq.api.outbox_testing import HiddenJob, test_brokers
 from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.messages import TaskMessage
 from logmq.api.task_queue.task import AsyncTask, Task, TaskDefinition
 from logmq.arguments import check_seconds, checked
+from logmq.errors import RequestError
 from logmq.log_relay import logger
 from logmq.sqlalchemy.deferred import insert_before_commit
 from logmq.sqlalchemy.forks import replace_pool_after_fork
@@ -50,8 +51,8 @@ class Outbox:
             job = outbox.enqueue(session, send_welcome, user.email)
 
     - `log` is the client or broker that has the tasks. Each of its workers moves committed jobs to their queues.
-    - `engine` is the `Engine` or `AsyncEngine` of the database. A worker opens one connection with its settings,
-      outside its pool. In a forked process, such as a worker's child, the engine gets a new pool.
+    - `engine` is the `Engine` or `AsyncEngine` of the database. A worker opens one connection with its settings
+      and listeners, outside its pool. In a forked process, such as a worker's child, the engine gets a new pool.
     - `metadata` gets the table, so that `create_all` or Alembic creates it together with yours.
     - `table_name` must differ between applications that share a database but not a broker.
     - `poll_interval` is how often a worker looks for new rows, in seconds or as a `timedelta`. By default that is
@@ -191,8 +192,14 @@ class _TaskRelay(Relay):
 
     def relay_batch(self) -> bool:
         """In a test, the jobs whose rows are hidden go first: the engine may have no database there."""
-        for job in self._hidden.take():
-            self.prepare(job.topic, job.message)
-            for error in send_all(self._topic(job.topic), [decode_message(job.message)], None).values():
-                _log.error("topic %r refuses a job of the outbox: %s", job.topic, error)
+        self._hidden.relay(self._send_hidden)
         return super().relay_batch()
+
+    def _send_hidden(self, job: HiddenJob) -> None:
+        try:
+            self.prepare(job.topic, job.message)
+            refusal = send_all(self._topic(job.topic), [decode_message(job.message)], None).get(0)
+        except RequestError as error:
+            refusal = error
+        if refusal is not None:
+            _log.error("topic %r refuses a job of the outbox: %s", job.topic, refusal)

@@ -153,3 +153,20 @@ def test_many_calls_join_a_transaction_with_the_headers_of_that_moment(shop, dat
     assert shop.work() == [1, 2, 3]
     sent = shop.log.topic("tasks.queue.default", dict).read()
     assert [(one.value["id"], one.headers["tenant"]) for one in sent] == [(job.uuid, "acme") for job in jobs]
+
+
+def test_a_job_within_the_transaction_of_a_test_is_found_until_it_has_been_sent(shop):
+    def look_and_fail(*_):
+        assert job.status().state == "ready"
+        raise ConnectionError
+
+    with shop.engine.connect() as connection, connection.begin() as transaction:
+        with Session(connection) as session, session.begin():
+            job = shop.outbox.enqueue(session, shop.ship, 7)
+        relay = shop.outbox._relay(shop.log)
+        relay.prepare = look_and_fail
+        with pytest.raises(ConnectionError):
+            relay.relay_batch()
+
+        assert shop.work() == [7]
+        transaction.rollback()

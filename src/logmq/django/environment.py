@@ -7,6 +7,7 @@ import logging
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
 from typing import Any
 
 import django
@@ -22,8 +23,8 @@ from logmq.log_relay import logger as relayed_logger
 
 _log = relayed_logger("logmq.django")
 
-_idle_connections: dict[threading.Thread, list[Any]] = {}
-"""The database connections of the threads that are between two tasks."""
+_idle_connections: ContextVar[dict[threading.Thread, list[Any]]] = ContextVar("logmq idle connections")
+"""Those of this worker's threads that are between two tasks. Another worker's threads may start one at any time."""
 
 
 def set_up_django() -> None:
@@ -64,11 +65,13 @@ def worker_process() -> Iterator[None]:
     handler.setLevel(logging.ERROR)
     if not _shows_errors(logger):
         logger.addHandler(handler)
+    token = _idle_connections.set({})
     try:
         yield
     finally:
         logger.removeHandler(handler)
         _close_idle_connections()
+        _idle_connections.reset(token)
 
 
 def _shows_errors(logger: logging.Logger) -> bool:
@@ -85,7 +88,8 @@ def _shows_errors(logger: logging.Logger) -> bool:
 def as_in_a_request() -> Iterator[None]:
     """Reset what an earlier task has left on this thread, and close broken or expired database connections."""
     thread = threading.current_thread()
-    _idle_connections.pop(thread, None)
+    idle = _idle_connections.get()
+    idle.pop(thread, None)
     translation.deactivate()
     timezone.deactivate()
     reset_queries()
@@ -94,13 +98,14 @@ def as_in_a_request() -> Iterator[None]:
         yield
     finally:
         close_old_connections()
-        _idle_connections[thread] = connections.all(initialized_only=True)
+        idle[thread] = connections.all(initialized_only=True)
 
 
 def _close_idle_connections() -> None:
     """With CONN_MAX_AGE they would outlive their threads, and a test's database could not be dropped."""
-    for thread in list(_idle_connections):
-        for connection in _idle_connections.pop(thread, []):
+    idle = _idle_connections.get()
+    for thread in list(idle):
+        for connection in idle.pop(thread, []):
             connection.inc_thread_sharing()
             try:
                 connection.close()

@@ -5,7 +5,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from unittest import skipIf, skipUnless
+from unittest import mock, skipIf, skipUnless
 
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
@@ -14,6 +14,7 @@ from django.test import TestCase, TransactionTestCase
 from orders import count_down, ship, shipped
 
 import logmq.testing
+from logmq.django.environment import as_in_a_request, worker_process
 from logmq.django.outbox.models import OutboxJob
 
 IS_SQLITE = connection.vendor == "sqlite"
@@ -76,6 +77,17 @@ class Committed(WithBroker, TransactionTestCase):
         self.assertEqual(work("--queue=old"), [1])
         with self.assertRaisesMessage(CommandError, "unknown queue 'typo'"):
             work("--queue=typo")
+
+    def test_a_worker_that_ends_leaves_the_connections_of_another_alone(self):
+        def other_worker():
+            with worker_process():
+                with as_in_a_request():
+                    OutboxJob.objects.count()
+                self.in_thread(work).result()
+                return connection.connection
+
+        with mock.patch.dict(connections.settings["default"], CONN_MAX_AGE=None):
+            self.assertIsNotNone(self.in_thread(other_worker).result())
 
     @skipIf(IS_SQLITE, "it has one writer at a time")
     def test_an_open_transaction_neither_runs_nor_holds_up_others(self):

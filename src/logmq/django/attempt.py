@@ -33,6 +33,7 @@ import logmq
 from logmq.api.jobs import observing
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue.deployments import can_snooze, next_delay_s
+from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.work.calls import reporting
 from logmq.api.work.child import JobRunner
 from logmq.api.work.interrupts import JobInterrupted, Reaction
@@ -282,8 +283,10 @@ class _Attempt:
         kwargs = task_result.kwargs
         self._calling_frame = sys._getframe()
         if iscoroutinefunction(self._task.func):
-            return normalize_json(async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs)))
-        return normalize_json(self._task.call(*args, **kwargs))
+            value = async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs))
+        else:
+            value = self._task.call(*args, **kwargs)
+        return encode_returned(normalize_json, value)
 
     async def _call_async(self, call: Callable[[], Awaitable[T]]) -> T:
         """Cancel the call at the time limit, or when its job is released or cancelled."""

@@ -19,6 +19,7 @@ messages.py      the JSON of a job
 jobs.py          `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
 registry.py      the tasks of one client, and their topics
 running.py       one attempt at a task, in the worker
+returned_jobs.py stores a job that a task returns as None
 failures.py      tells the middleware that a job has failed for good
 abandoned.py     deletes the schedules of queues that no task uses any more
 

@@ -166,6 +166,9 @@ class _JobOfTask(Generic[R_co]):
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._task.name!r}, id={self.id!r})"
 
+    def __json__(self) -> None:
+        """What Celery stores if one of its tasks returns this job. returned_jobs.py has the reason."""
+
     def _note_ended(self, job: JobInfo[bytes]) -> None:
         if job.state in {"finished", "dead"}:
             self._ended = job

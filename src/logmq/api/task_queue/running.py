@@ -18,6 +18,7 @@ from logmq.api.task_queue.current import AnyJob, Attempt, running_attempt
 from logmq.api.task_queue.deployments import DEPLOYMENT_WAIT_S, Waits, can_snooze, next_delay_s
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
+from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.work.options import WrongHandler
 from logmq.api.work.rules import JobRules
 from logmq.arguments import check_seconds
@@ -217,7 +218,7 @@ def _finish(attempt: Attempt, task: TaskDefinition[..., Any], value: object) -> 
         return
     elif job._hold.result_size_max:
         try:
-            job.set_result(task._signature.encode_result(value))
+            job.set_result(encode_returned(task._signature.encode_result, value))
         except (TypeError, MessageTooLarge) as error:
             _fail_for_good(job, error)
     elif value is not None:

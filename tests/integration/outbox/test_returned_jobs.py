@@ -1,0 +1,55 @@
+"""A task that ends with `return outbox.enqueue(...)` has done its work, and must not fail."""
+
+from __future__ import annotations
+
+import pytest
+
+import logmq
+
+SHAPES = {
+    "alone": lambda job: job,
+    "in a list": lambda job: [job, job],
+    "nested": lambda job: {"count": 1, "jobs": [job]},
+}
+
+
+@pytest.fixture
+def database_url(new_database):
+    return new_database("sqlite")
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_returned_job_is_stored_as_none(shop, shape):
+    @shop.log.task
+    def order():
+        with shop.engine.begin() as connection:
+            return SHAPES[shape](shop.outbox.enqueue(connection, shop.ship, 1))
+
+    job = order.enqueue()
+    assert shop.work() == [1]
+    assert job.result() == SHAPES[shape](None)
+
+
+def test_any_job_fits_the_return_type_none(shop):
+    @shop.log.task(strict=True)
+    async def order() -> tuple[int, None]:
+        return 7, await shop.ship.aenqueue(1)
+
+    job = order.enqueue()
+    assert shop.work() == [1]
+    assert job.result() == (7, None)
+
+
+def test_other_values_that_are_not_json_are_still_refused(shop):
+    @shop.log.task
+    def order(is_cyclic: bool):
+        value = [shop.ship.enqueue(1)]
+        value.append(value if is_cyclic else object())
+        return value
+
+    jobs = [order.enqueue(is_cyclic) for is_cyclic in (False, True)]
+    shop.log.work(timeout=0)
+    for job in jobs:
+        with pytest.raises(logmq.TaskFailed, match="cannot store the return value"):
+            job.result()
+    assert shop.shipped == [1, 1]

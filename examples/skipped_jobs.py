@@ -1,0 +1,52 @@
+"""Lists the jobs of a task queue that are finished but have no record, and sends chosen ones again.
+
+Before version 0.2.1, a broker could skip jobs in this way; see CHANGELOG.md. A job also has no record if it was purged,
+or has ended on a broker before 0.2.0, or if its record has expired. So check each one before you send it again.
+
+    python skipped_jobs.py tasks.queue.default
+    python skipped_jobs.py tasks.queue.default --send 0-17 0-18
+
+It connects to the broker in LOGMQ_SERVER.
+"""
+
+import argparse
+
+import logmq
+
+
+def list_jobs(mq: logmq.Client, group: str, topic: str) -> None:
+    """Print the id, the time of enqueueing, the task and the uuid of each finished job without a record."""
+    queue = mq.queue(group, topic)
+    for message in mq.topic(topic).read():
+        job = queue.job(f"{message.partition}-{message.offset}")
+        if job.state == "finished" and job.ended is None and job.outcome is None:
+            print(job.id, message.timestamp, job.task, job.uuid)
+
+
+def send_again(mq: logmq.Client, group: str, topic: str, id: str) -> None:
+    """Send a copy of a job's message. It keeps its uuid and its options, but is not skipped as a duplicate."""
+    message = mq.queue(group, topic).job(id).message
+    if message is None:
+        raise SystemExit(f"the message of job {id} has been deleted")
+    headers = [(name, value) for name, value in message.raw_headers if name != "logmq-job-dedup-id"]
+    receipt = mq.topic(topic).send(message.value, key=message.raw_key, headers=headers, partition=message.partition)
+    print(f"sent {id} again as {receipt.id}")
+
+
+def main() -> None:
+    """Run the command."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("topic")
+    parser.add_argument("--group", default="tasks")
+    parser.add_argument("--send", nargs="+", default=[], metavar="ID")
+    arguments = parser.parse_args()
+
+    with logmq.Client() as mq:
+        if not arguments.send:
+            list_jobs(mq, arguments.group, arguments.topic)
+        for id in arguments.send:
+            send_again(mq, arguments.group, arguments.topic, id)
+
+
+if __name__ == "__main__":
+    main()

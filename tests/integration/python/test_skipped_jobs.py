@@ -18,10 +18,11 @@ def test_a_skipped_job_is_found_and_runs_under_its_uuid(logmq_own_broker, capsys
         def double(number: int) -> int:
             return 2 * number
 
-        double.enqueue(1)
         mq.work(timeout=0)
         skipped = double.enqueue(2)
         mq.seek_group("tasks", TOPIC, "latest")
+        double.enqueue(1)
+        mq.work(timeout=0)
         double.enqueue(3)
 
         program["list_jobs"](mq, "tasks", TOPIC)

@@ -84,9 +84,11 @@ class Client(Log):
     def close(self) -> None:
         """Send buffered messages, close all subscriptions, and disconnect. Calling it again does nothing.
 
-        Raises `SendError` if a buffered message could not be stored.
+        If another thread is closing the client, this waits for it. Raises `SendError` if a buffered message could not
+        be stored.
         """
-        self._finalize()
+        self._finalize.detach()
+        self._runners.close()
 
     def __enter__(self) -> Self:
         if not self._finalize.alive:

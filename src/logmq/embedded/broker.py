@@ -90,23 +90,30 @@ class Broker(Log):
     def close(self) -> None:
         """Send buffered messages, let clients finish their requests, and stop the broker.
 
-        Calling it again does nothing. Raises `SendError` if a buffered message could not be stored.
+        Calling it again does nothing, except wait for another thread that is closing the broker. Raises `SendError` if
+        a buffered message could not be stored.
         """
         self._close(flush=True)
 
     def _close(self, *, flush: bool) -> None:
         if self._process not in (None, os.getpid()):
             return
+        clients = self._clients
         try:
-            if self._clients is not None:
-                self._clients.close(flush=flush)
+            if clients is not None:
+                clients.close(flush=flush)
         finally:
-            with self._starting:
-                self._closed = True
-                if self._starting_host is None:
-                    self._release()
-                else:  # this is a signal handler, and the start that it has interrupted releases everything
-                    self._starting_host.stop()
+            # A signal handler cannot wait for the call that it has interrupted, so it leaves the rest to that.
+            if clients is None or not clients.runners.is_flushing:
+                self._shut_down()
+
+    def _shut_down(self) -> None:
+        with self._starting:
+            self._closed = True
+            if self._starting_host is None:
+                self._release()
+            else:  # this is a signal handler, and the start that it has interrupted releases everything
+                self._starting_host.stop()
 
     def _release(self) -> None:
         temporary, self._temporary = self._temporary, None

@@ -80,7 +80,10 @@ class SendBuffer:
             self._time_ms = self._now_ms()
             self._next_tick_s = now_s + _TICK_S
         message = self._outgoing(self, self._time_ms, value, key, headers, timestamp, partition)
+
+        # In this order, either closing finds the message, or this finds that the client is closing.
         self._added.append(message)
+        self._unfinished.add(self)
         if not self._is_lingering:
             self._is_lingering = True
             try:
@@ -89,7 +92,7 @@ class SendBuffer:
                 self._is_lingering = False
                 raise
         self._chunk_left = left = self._chunk_left - len(message.body) - _OVERHEAD_SIZE
-        return left < 0
+        return left < 0 or self._sender.is_closing
 
     async def drain(self) -> None:
         """Send what was added, and wait while too much is unanswered. Raises: SendError."""
@@ -101,7 +104,7 @@ class SendBuffer:
         count_max = count * _UNANSWERED_SIZE_MAX // max(size, _CHUNK_SIZE)  # if all were like these
         await asyncio.sleep(0)  # a caller on this loop may never wait for anything else
         await self._changes.until(lambda: self._unanswered_count <= count_max)
-        if self._failure is not None:
+        if self._failure is not None or self._sender.is_closing:
             await self.flush()
 
     async def flush(self) -> None:
@@ -135,7 +138,6 @@ class SendBuffer:
             self._sender.drop_withdrawn()
 
     def _linger(self) -> None:
-        self._unfinished.add(self)
         asyncio.get_running_loop().call_later(_LINGER_S, self._stop_lingering)
 
     def _stop_lingering(self) -> None:
@@ -182,7 +184,8 @@ class SendBuffer:
         self._unanswered_count -= len(messages)
         for flush in self._flushes:
             flush.unanswered_count -= sum(map(flush.end.__gt__, map(_NUMBER, messages)))
-        # While it lingers, `add` does not tell the loop of new messages, so closing has to look for them.
-        if not (self._unanswered_count or self._added or self._is_lingering) and self._failure is None:
+        if not self._unanswered_count and self._failure is None:
             self._unfinished.discard(self)
+            if self._added:  # looked at last, since another thread may be adding one
+                self._unfinished.add(self)
         self._changes.notify()

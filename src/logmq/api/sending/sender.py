@@ -222,6 +222,8 @@ class Sender:
         """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
+        self.is_closing = False
+        """Whether the client has begun to close, and so does not wait for messages that are buffered from now on."""
         self._is_closed = False
         self._getting_id = asyncio.Lock()
         self.producer: ClientProducer | None = None

@@ -12,7 +12,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import Any, Protocol, TypeVar
@@ -22,7 +22,7 @@ from logmq.api.reading.direct import NeedsHttp
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.calls import DirectAttempt
 from logmq.api.session.process import close_with_child
-from logmq.api.session.session import ClientSession, ClientSessions
+from logmq.api.session.session import ClientSession, ClientSessions, begin_closing
 from logmq.client.errors import ClientClosed, OutcomeUnknown
 from logmq.clock import monotonic
 from logmq.log_relay import relayed_logging
@@ -80,6 +80,10 @@ class SessionThread:
         """For the calls that a blocking client makes on the program's own event loops."""
         self._process = os.getpid()
         self._is_closing = self._has_ended = False
+        self._closer = threading.RLock()
+        """Reentrant, because a signal handler may call `close` on the thread that holds it."""
+        self.is_flushing = False
+        """Whether a call of `close` is waiting for buffered messages."""
         self._failure: BaseException | None = None
         self._ended: _Signal | None = None
         refuse_eventlet()
@@ -180,17 +184,30 @@ class SessionThread:
         return self._thread_id() != self._own_thread and not sys.is_finalizing()
 
     def close(self, *, flush: bool = True) -> None:
-        """Close the session and end the thread. A forked process leaves both to its parent. Raises: SendError."""
+        """Close the session and end the thread. A forked process leaves both to its parent.
+
+        With `flush`, it waits for another thread that is doing this. Raises: SendError, in the first call only.
+        """
         if os.getpid() != self._process:
             return
-        if flush and self.can_wait and not self._is_closing:
+        waits_for_flush = flush and self.can_wait
+        if waits_for_flush and not self._is_closing:
             self.session.wait_for_direct_send()
-        if self._is_closing:
-            return
+
+        with self._closer if waits_for_flush else nullcontext():
+            if self._is_closing:
+                return
+            try:
+                self.is_flushing = waits_for_flush
+                self._end(flush=flush)
+            finally:
+                self.is_flushing = False
+
+    def _end(self, *, flush: bool) -> None:
         self._is_closing = True
         self.other_sessions.close_soon()
         with suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._closing.set_result, flush)
+            self._loop.call_soon_threadsafe(begin_closing, self._closing, flush)
         if self.can_wait:
             ended = self._ended = self.new_signal()
             while not self._has_ended and not ended.wait(_POLL_S):
@@ -259,6 +276,12 @@ class Runners:
                 pass
         if (runner := self._by_process.get(os.getpid())) is not None:
             runner.close(flush=flush)
+
+    @property
+    def is_flushing(self) -> bool:
+        """Whether a call of `close` in this process is waiting for buffered messages."""
+        runner = self._by_process.get(os.getpid())
+        return runner is not None and runner.is_flushing
 
     def _lock(self) -> threading.RLock:
         """The lock of this process. A forked child needs its own, since it could inherit one that is held."""

@@ -183,6 +183,7 @@ class ClientSession:
 
     async def close(self, *, flush: bool) -> None:
         """Leave groups and close all connections; with `flush`, after sending what is under way. Raises: SendError."""
+        self._sender.is_closing = True
         try:
             if flush:
                 flushed = await asyncio.gather(*[one.flush() for one in list(self._buffers)], return_exceptions=True)
@@ -249,7 +250,7 @@ class ClientSessions:
         """Close all sessions, and wait for that of the running loop. Raises: SendError."""
         _, closing, keeper = self._by_loop.get(asyncio.get_running_loop(), (None, None, None))
         if closing is not None:
-            _resolve(closing, flush)
+            begin_closing(closing, flush)
         self.close_soon()
         if keeper is not None:
             await keeper
@@ -262,7 +263,7 @@ class ClientSessions:
         self._discard_closed_loops()
         for loop, (_, closing, _) in list(self._by_loop.items()):
             with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(_resolve, closing, True)
+                loop.call_soon_threadsafe(begin_closing, closing, True)
 
     def _discard_closed_loops(self) -> None:
         for loop in list(self._by_loop):
@@ -279,6 +280,7 @@ class ClientSessions:
         await session.close(flush=flush)
 
 
-def _resolve(closing: asyncio.Future[bool], flush: bool) -> None:
+def begin_closing(closing: asyncio.Future[bool], flush: bool) -> None:
+    """Wake the task that closes a session. The first call decides whether it flushes."""
     if not closing.done():
         closing.set_result(flush)

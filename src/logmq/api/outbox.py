@@ -30,9 +30,9 @@ from logmq.api import hooks
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.record import Record
-from logmq.api.sending.sender import _REQUEST_LIMIT
+from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge
 from logmq.api.session.handles import TopicHandle
-from logmq.client.errors import OutcomeUnknown, SendError, ServerError
+from logmq.client.errors import SendError, ServerError
 from logmq.clock import monotonic
 from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
@@ -65,6 +65,8 @@ _OUTBOX_ID = "logmq-outbox-id"
 """The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
 _MESSAGE_REFUSALS = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
 """The broker's other refusals apply to all messages of a topic."""
+_HEADER_OVERHEAD_SIZE = 10
+"""The most that the lengths of a header's name and value take."""
 _ERROR_PAUSE_S = 1.0
 _WAIT_S = 5.0
 """How long a worker waits for its relay when it starts and when it stops."""
@@ -160,6 +162,7 @@ class Relay(ABC):
         self._table = table
         self._poll_interval_s = poll_interval_s
         self._now_ms = log._time_source()
+        self._has_asked_for_limit = False
         self._row_seen_s = -inf
         self._statement_began_s = inf
 
@@ -303,6 +306,7 @@ class Relay(ABC):
         try:
             self.prepare(topic, rows[0].message)
             stored = self.stored_jobs(topic, [row for row in rows if row.try_count > 1])
+            self._learn_request_limit(rows)
             refusals = self._send(topic, [row for row in rows if row.id not in stored])
             sent = [row for row in rows if row.id not in refusals]
             self.on_sent(topic, sent)
@@ -316,6 +320,13 @@ class Relay(ABC):
             if (refusal := refusals.get(row.id)) is not None:
                 # If it is certainly not in the topic, later tries need not search ever further back.
                 postpone([row], refusal, forget_tries=isinstance(refusal, RequestError))
+
+    def _learn_request_limit(self, rows: list[Row]) -> None:
+        """Without it, a request that is too large looks like an outage. A try may have failed because it changed."""
+        if not self._has_asked_for_limit or any(row.try_count > 1 for row in rows):
+            runner = self._log._runner()
+            runner.call(runner.session.look_up_request_limit())
+            self._has_asked_for_limit = True
 
     def _postpone(self, ids: list[int], claimed_until_ms: int, *, forget_tries: bool) -> None:
         retry_ms = self._now_ms() + OUTBOX_RETRY_MS
@@ -367,14 +378,12 @@ def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | 
     unsent = list(enumerate(messages))
     while unsent:
         try:
-            with topic.buffered() as buffer:
-                for _, message in unsent:
-                    buffer.send(message.value, key=message.key, headers=message.headers, timestamp=time)
+            _send_within_limit(topic, [message for _, message in unsent], time)
         except SendError as error:
             cause = error.__cause__ or error
             unsent = [one for number, one in enumerate(unsent) if number not in error.stored]
-            index, failed = unsent.pop(0)
-            if not _is_caused_by(failed, cause):
+            index, _ = unsent.pop(0)
+            if not _is_caused_by_one_message(cause):
                 raise cause from None
             refusals[index] = cause
         else:
@@ -382,9 +391,28 @@ def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | 
     return refusals
 
 
-def _is_caused_by(message: Message, error: BaseException) -> bool:
-    if isinstance(error, OutcomeUnknown):
-        return len(message.value) > _REQUEST_LIMIT
+def _send_within_limit(topic: Topic[bytes], messages: Sequence[Message], time: datetime | None) -> None:
+    """Send no more at once than fits in a request, so that a larger message goes alone. Raises: SendError."""
+    request_limit = topic._runner().session.request_limit
+    buffered_size = 0
+    with topic.buffered() as buffer:
+        for message in messages:
+            size = _request_size(message)
+            if buffered_size + size > request_limit:
+                buffer.flush()
+                buffered_size = 0
+            buffer.send(message.value, key=message.key, headers=message.headers, timestamp=time)
+            buffered_size += size
+
+
+def _request_size(message: Message) -> int:
+    header_sizes = [len(name.encode()) + len(value or b"") + _HEADER_OVERHEAD_SIZE for name, value in message.headers]
+    return len(message.value) + len(message.key or b"") + sum(header_sizes) + REQUEST_OVERHEAD_SIZE
+
+
+def _is_caused_by_one_message(error: BaseException) -> bool:
+    if isinstance(error, RequestTooLarge):
+        return True
     return isinstance(error, ServerError) and error.code in _MESSAGE_REFUSALS
 
 

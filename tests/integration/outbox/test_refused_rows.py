@@ -97,3 +97,31 @@ def test_a_row_that_is_too_large_for_any_request_holds_up_no_other(shop):
     assert relay_batch(shop)
     with shop.engine.connect() as connection:
         assert connection.execute(sa.text("SELECT id, try_count FROM logmq_outbox")).all() == [(1, 1)]
+
+
+@pytest.mark.parametrize("partition_count", [1, 3])
+@pytest.mark.parametrize("size", [8_100, 100_000])
+def test_a_lowered_request_limit_holds_up_no_row_that_fits(engine, caplog, size, partition_count):
+    """Those do not fit in one request together. The smaller size exceeds the limit only with what a request adds."""
+    orders = [str(number) * 3000 for number in range(10)]
+    with logmq.testing.Broker(kafka_request_size_max_bytes="8KiB") as broker:
+        broker.create_topic(TOPIC, partition_count)
+        shop = new_shop(broker, engine)
+        insert(shop, TOPIC, job_with(shop, value=bytes(size)))
+        shop.order(*orders)
+
+        assert relay_batch(shop)
+        assert shop.row_count() == 1
+        assert sorted(job.value["args"][0] for job in broker.topic(TOPIC, dict).read()) == orders
+        until(lambda: "rows [1] of the outbox" in caplog.text)
+
+
+def test_a_row_that_fits_in_a_request_when_it_is_compressed_is_relayed(engine):
+    with (
+        logmq.testing.Broker(kafka_request_size_max_bytes="8KiB") as broker,
+        logmq.Client(broker.address, compression="zstd") as log,
+    ):
+        shop = new_shop(log, engine)
+        shop.order(str(list(range(500))) * 10)
+        assert relay_batch(shop)
+        assert shop.row_count() == 0

@@ -51,8 +51,9 @@ _BATCH_COUNT_MAX = 8_000
 _INLINE_SIZE_MAX = 64 * KIB
 """More is compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
-_REQUEST_LIMIT = 100 * MIB
-"""By default a broker closes the connection at a larger request, without an answer."""
+_DEFAULT_REQUEST_LIMIT = 100 * MIB
+REQUEST_OVERHEAD_SIZE = 512
+"""More than a request adds to the key, value and headers of one message, with the longest name of a topic."""
 _TAKE_OVER_S = 0.25
 """How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _TIMER_MIN_S = 0.02
@@ -63,6 +64,10 @@ _STALL_S = 0.1
 _OWNER = attrgetter("owner")
 _BODY = attrgetter("body")
 _TIME = attrgetter("timestamp_ms")
+
+
+class RequestTooLarge(OutcomeUnknown):
+    """The connection was lost during a request that exceeds the broker's limit, as far as the client knows it."""
 
 
 class SendListener(Protocol):
@@ -119,6 +124,10 @@ class _Lane:
 
     def __str__(self) -> str:
         return f"{self.route.topic}/{self.partition}"
+
+    def exceeds(self, request_limit: int) -> bool:
+        """Whether the batch is a single message that may not fit in a request of this size."""
+        return len(self.batch) == 1 and len(self._encoded) + REQUEST_OVERHEAD_SIZE > request_limit
 
     def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
         """The batch to send: the last one again, or the next from the queue."""
@@ -222,6 +231,8 @@ class Sender:
         """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
+        self.request_limit = _DEFAULT_REQUEST_LIMIT
+        """The broker closes the connection at a larger request, without an answer."""
         self.is_closing = False
         """Whether the client has begun to close, and so does not wait for messages that are buffered from now on."""
         self._is_closed = False
@@ -649,12 +660,12 @@ class Sender:
     def _pause_after(self, lane: _Lane, error: Exception) -> float | None:
         """How long to wait before the lane's next attempt; None if its messages have failed permanently."""
         retry = _retry_of(lane)
-        if isinstance(error, ConnectionLost) and lane.batch and len(lane.batch[0].body) > _REQUEST_LIMIT:
+        if isinstance(error, ConnectionLost) and lane.exceeds(self.request_limit):
             self._retire(lane)
             lane.retry = None
             size = len(lane.batch[0].body)
             reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
-            _fail(lane.take(), OutcomeUnknown(f"{error}; {reason}"))
+            _fail(lane.take(), RequestTooLarge(f"{error}; {reason}"))
         elif isinstance(error, LogMQError) and is_transient(error):
             return retry.failed(error)
         else:

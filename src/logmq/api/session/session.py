@@ -27,7 +27,7 @@ from logmq.arguments import checked
 from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
-from logmq.errors import LogMQError
+from logmq.errors import LogMQError, RequestError
 from logmq.records.batches import Compression
 from logmq.threads import shared_property
 
@@ -137,6 +137,16 @@ class ClientSession:
     def drop_withdrawn(self) -> None:
         """Stop sending the messages whose owners no longer want them."""
         self._sender.drop_withdrawn()
+
+    @property
+    def request_limit(self) -> int:
+        """The size of the largest request that the broker takes; the default until it has been looked up."""
+        return self._sender.request_limit
+
+    async def look_up_request_limit(self) -> None:
+        """Update `request_limit`, if this user may see the broker's settings."""
+        with suppress(RequestError):
+            self._sender.request_limit = await self.admin.request_limit()
 
     def has_set_up(self, topic: str) -> bool:
         """Whether this client has given a topic its settings, as for tasks. For any thread."""

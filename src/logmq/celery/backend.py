@@ -14,13 +14,14 @@ from celery.backends.base import KeyValueStoreBackend
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, TimeoutError
 from celery.result import GroupResult, allow_join_result
-from kombu.exceptions import OperationalError
+from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.encoding import ensure_bytes
 from kombu.utils.functional import maybe_list
 
 import logmq
 import logmq.celery.worker
 from logmq.api.reading.key_watches import KeyState
+from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.celery.chords import Chord, Completion
 from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once, kombu_error, translating_errors
 from logmq.celery.oversized import needs_shortening, store_to_fit
@@ -98,6 +99,10 @@ class Backend(KeyValueStoreBackend):
                 raise
         # With `result_extended`, the request has added the task's arguments.
         return store_to_fit(partial(store, None), state, result, traceback)
+
+    def encode(self, data: Any) -> Any:
+        """Serialize a result. A LogMQ job in it becomes None if the serializer refuses it."""
+        return encode_returned(super().encode, data, EncodeError)
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key, unless it has expired."""

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import msgspec
+import pydantic
 import pytest
 
 import logmq
@@ -10,6 +15,33 @@ SHAPES = {
     "alone": lambda job: job,
     "in a list": lambda job: [job, job],
     "nested": lambda job: {"count": 1, "jobs": [job]},
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Data:
+    job: Any
+
+
+class Model(pydantic.BaseModel, frozen=True, extra="allow"):
+    job: Any
+
+
+class Struct(msgspec.Struct, frozen=True):
+    job: Any
+
+
+class Named(NamedTuple):
+    job: Any
+
+
+OBJECTS = {
+    Data: lambda job: Data([job]),
+    Model: lambda job: Model(job=job, extra=job),
+    Struct: Struct,
+    Named: Named,
+    set[None]: lambda job: {job},
+    frozenset[None]: lambda job: frozenset({job}),
 }
 
 
@@ -28,6 +60,18 @@ def test_a_returned_job_is_stored_as_none(shop, shape):
     job = order.enqueue()
     assert shop.work() == [1]
     assert job.result() == SHAPES[shape](None)
+
+
+@pytest.mark.parametrize("kind", OBJECTS)
+def test_a_job_in_a_returned_object_is_stored_as_none(shop, kind):
+    def order():
+        with shop.engine.begin() as connection:
+            return OBJECTS[kind](shop.outbox.enqueue(connection, shop.ship, 1))
+
+    order.__annotations__["return"] = kind
+    job = shop.log.task(order).enqueue()
+    assert shop.work() == [1]
+    assert job.result() == OBJECTS[kind](None)
 
 
 def test_any_job_fits_the_return_type_none(shop):

@@ -89,14 +89,14 @@ class Revocations:
         return Verdict.UNKNOWN if headers.get("retries") or headers.get("parent_id") else Verdict.REUSED
 
     def _loaded_filter(self) -> bytearray:
-        if self._filter is None:
+        if (loaded := self._filter) is None:
             topic, loaded = self._namespace.topic("revoked"), bytearray(_FILTER_SIZE)
             ends = end_offsets(self._namespace.ensure_topic(topic, _SETTINGS))
             for record in topic.read():
                 loaded[_slot(record.raw_key)] = 1
             self._filter = loaded
             Follower(topic, ends, self)
-        return self._filter
+        return loaded
 
     def on_records(self, records: list[logmq.Record[bytes]]) -> None:
         """Add newly revoked ids to the filter."""

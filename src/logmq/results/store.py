@@ -7,9 +7,11 @@ milliseconds since 1970; retention removes it later.
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import logmq
 from logmq.api.reading.key_watches import KeyState, KeyWait
@@ -34,6 +36,7 @@ class ResultStore:
         self._namespace = namespace
         self._retentions_s: dict[str, float] = {}
         """For each kind of topic, the seconds for which it is known to keep its records."""
+        self._extending = threading.RLock()
 
     def set(self, key: bytes, value: bytes | None, lifetime_s: float, kind: str = RESULTS) -> None:
         """Store a value durably, or remove the key with None. The lifetime may be infinite."""
@@ -67,10 +70,12 @@ class ResultStore:
         topic = self._namespace.topic(kind)
         if self._retentions_s.get(kind, 0) < lifetime_s or self._namespace.is_check_due(kind):
             wanted = "none" if lifetime_s == math.inf else f"{math.ceil(lifetime_s)}s"
-            retention = str(self.describe(kind, wanted, log_partition_count).settings["retention.ms"])
-            if retention != "none" and parse_duration(retention) < lifetime_s * 1000:
-                self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
-                self.describe(kind, wanted, log_partition_count)  # the namespace keeps the settings that it last saw
+            describe = partial(self.describe, kind, wanted, log_partition_count)
+            if _retention_s(describe()) < lifetime_s:
+                with self._extending:
+                    if _retention_s(describe()) < lifetime_s:  # another thread may have extended it further
+                        self._namespace.log.alter_topic(topic.name, settings={"retention.ms": wanted})
+                        describe()  # the namespace keeps the settings that it last saw
             self._retentions_s[kind] = max(lifetime_s, self._retentions_s.get(kind, 0))
         return topic
 
@@ -83,6 +88,11 @@ class ResultStore:
         only_if_new = () if suits_older_records else ("retention.ms",)
         topic = self._namespace.topic(kind)
         return self._namespace.ensure_topic(topic, settings, log_partition_count or 1, only_if_new)
+
+
+def _retention_s(topic: logmq.TopicInfo) -> float:
+    retention = str(topic.settings["retention.ms"])
+    return math.inf if retention == "none" else parse_duration(retention) / 1000
 
 
 def _unless_expired(record: logmq.Record[bytes] | None) -> logmq.Record[bytes] | None:

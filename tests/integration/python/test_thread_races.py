@@ -16,9 +16,15 @@ import logmq
 from logmq.api.admin.topics import Admin
 from logmq.api.jobs.state import Hold
 from logmq.api.sending.routing import Route
+from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.registry import Registry
+from logmq.api.task_queue.schedules import QueueSchedules
+from logmq.api.task_queue.worker import _ClientTasks
 from logmq.api.work.template import ForkedProcess
+from logmq.celery.revocations import Revocations
 from logmq.embedded.handles import OwnClients
+from logmq.results.namespace import Namespace, Url
+from logmq.results.store import RESULTS, ResultStore
 
 KEY_OF_PARTITION_1 = "h"
 """In a topic with two partitions, by either hash."""
@@ -28,6 +34,13 @@ KEY_OF_PARTITION_1 = "h"
 def client(broker):
     with logmq.Client(broker.address) as client:
         yield client
+
+
+@pytest.fixture
+def namespace(logmq_own_broker):
+    namespace = Namespace(Url.parse(f"logmq://{logmq_own_broker.address}"), 30)
+    with namespace.log:
+        yield namespace
 
 
 @contextmanager
@@ -83,6 +96,39 @@ def test_two_threads_define_the_first_tasks(broker, kind):
     with overtaken(Registry.__init__, lambda: log.task(name="first")(nothing)):
         log.task(name="second")(nothing)
     assert list(log._tasks.by_name) == ["first", "second"]
+
+
+@pytest.mark.parametrize("reader", [QueueSchedules.__init__, find_abandoned])
+def test_tasks_are_defined_while_a_worker_starts(client, reader):
+    def nothing() -> None:
+        pass
+
+    client.task(nothing)
+    with interrupted(reader, lambda number: number < 100 and client.task(name=f"late-{number}")(nothing)) as numbers:
+        assert _ClientTasks(client._tasks, {}).declarations(client, ["tasks.queue.default"])
+    assert numbers
+
+
+def test_a_retention_that_has_just_been_extended_is_not_shortened(namespace, monkeypatch):
+    """The other caller comes after this one has found the retention too short."""
+    store = ResultStore(namespace)
+    store.topic(RESULTS, 60)
+
+    def describe_and_fall_behind(*arguments):
+        monkeypatch.undo()
+        found = store.describe(*arguments)
+        store.topic(RESULTS, 7200)
+        return found
+
+    monkeypatch.setattr(store, "describe", describe_and_fall_behind)
+    store.topic(RESULTS, 3600)
+    assert store.describe().settings["retention.ms"] == "2h"
+
+
+def test_the_filter_of_revoked_tasks_is_dropped_while_it_is_fetched(namespace):
+    revocations = Revocations(namespace)
+    with interrupted(Revocations._loaded_filter, lambda _: revocations.on_failure(ValueError())):
+        assert revocations._loaded_filter() is not None
 
 
 def test_two_threads_make_the_first_administrative_calls(client):

@@ -69,13 +69,17 @@ class Registry:
         if _are_different(task, self.by_name[task.name]):
             raise ValueError(f"task {task.name} was replaced by one that calls other functions; {_NAME_REMEDY}")
 
+    def tasks(self) -> list[TaskDefinition[..., Any]]:
+        """The tasks so far, in a new list, since another thread may define more."""
+        return list(self.by_name.values())
+
     def declared_topics(self) -> set[str]:
         """Those that the decorators name, which a worker serves by default."""
-        return {topic for task in list(self.by_name.values()) for topic in task._options.topics}
+        return {topic for task in self.tasks() for topic in task._options.topics}
 
     def declarations(self, log: WorkerClient, topics: Sequence[str]) -> list[QueueSchedules]:
         """What the tasks in these topics declare."""
-        return [QueueSchedules(log, topic, self.by_name.values()) for topic in topics]
+        return [QueueSchedules(log, topic, self.tasks()) for topic in topics]
 
     def relays(self, log: WorkerClient) -> list[Relay]:
         """A new relay for each outbox."""

@@ -129,7 +129,7 @@ class _ClientTasks(NamedTuple):
         self.registry.prepare(log, topic)
 
     def declarations(self, log: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
-        abandoned = find_abandoned(log, topics, self.registry.by_name.values())
+        abandoned = find_abandoned(log, topics, self.registry.tasks())
         return [*self.registry.declarations(log, topics), *abandoned]
 
     def relays(self, log: WorkerClient) -> Sequence[Relay]:

@@ -87,7 +87,7 @@ def worker(application: str, queues: tuple[str, ...], reload: bool, lifespan: st
 
     topics = work.options.plan.topics
     used_topics = log._tasks.declared_topics()
-    names = sorted(name for name, task in log._tasks.by_name.items() if task._options.topics.intersection(topics))
+    names = sorted(task.name for task in log._tasks.tasks() if task._options.topics.intersection(topics))
     names += [f"the queue {queue}" for queue in queues if queue_topic(queue) not in used_topics]
     setup = LogSetup(flags["log_level"], flags["log_format"])
     work = work._replace(on_ready=partial(_announce, log, names, setup))

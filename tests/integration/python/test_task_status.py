@@ -56,3 +56,12 @@ async def test_a_job_that_an_earlier_release_has_pickled_works(job, kind):
 
 def test_a_pickled_job_keeps_all_that_it_knows(job):
     assert vars(pickle.loads(pickle.dumps(job))) == vars(job)
+
+
+def test_a_job_that_was_enqueued_with_options_can_be_pickled(logmq_own_broker):
+    with logmq_own_broker.attach(mq):
+        task = double.using(queue="other", unique=lambda call: call.arguments)
+        first = task.enqueue(4)
+        jobs = pickle.loads(pickle.dumps([first, task.enqueue(4), task.job(first.id), task.job(first.uuid)]))
+        mq.work(queues=["other"], timeout=0)
+        assert [job.result() for job in jobs] == [8] * 4

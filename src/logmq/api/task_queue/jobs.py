@@ -22,6 +22,7 @@ from logmq.client.errors import ServerError, TimedOut
 from logmq.clock import monotonic
 from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.log_relay import logger
+from logmq.model import TASK_TOPIC_PREFIX
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState
@@ -140,10 +141,20 @@ class _JobOfTask(Generic[R_co]):
         self._ended: JobInfo[bytes] | None = None
         """For the parent of a running job, how it has ended."""
 
+    def __getstate__(self) -> dict[str, Any]:
+        """A task is pickled by its name, which a copy from `using` lacks. A job needs only two of its options."""
+        task = self._task
+        if task is task._original:
+            return vars(self)
+        using = {"queue": task._topic.removeprefix(TASK_TOPIC_PREFIX), "unique": bool(task._conditions.unique)}
+        return {**vars(self), "_task": task._original, "_using": using}
+
     def __setstate__(self, state: dict[str, Any]) -> None:
         """The pickles of earlier releases have only the task and the id."""
         _JobOfTask.__init__(self, state["_task"], state["_id"])
         vars(self).update(state)
+        if using := vars(self).pop("_using", None):
+            self._task = self._task.using(**using)
 
     @property
     def uuid(self) -> str:

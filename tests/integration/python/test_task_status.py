@@ -46,6 +46,12 @@ def test_copies_of_a_status_keep_its_record(job):
         assert (other, other.ended) == (status, status.ended)
 
 
+def test_copy_replace_keeps_the_record(job):
+    status = job.status()
+    changed = status.__replace__(result=9)  # what `copy.replace` calls, since Python 3.13
+    assert (changed.result, changed.ended) == (9, status.ended)
+
+
 @pytest.mark.parametrize("kind", ["TaskJob", "AsyncTaskJob"])
 async def test_a_job_that_an_earlier_release_has_pickled_works(job, kind):
     state = f"(V_task\nc{__name__}\ndouble\nV_id\nV{job.id}\nd"

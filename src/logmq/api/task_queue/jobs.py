@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from functools import cache
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
 from uuid import UUID
 
 from logmq.api.admin.queues import QueueAdmin
@@ -103,8 +103,14 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         """The job's record once it has ended: its times, its attempts, its worker, and the original of a duplicate.
 
         It is not a field of the dataclass, so a view that returns the status as JSON does not reveal the worker's host.
+        `dataclasses.replace` therefore keeps it only if you pass `ended=status.ended`.
         """
         return getattr(self, "_ended", None)  # decoders set only the fields
+
+    def __replace__(self, /, **changes: Any) -> Self:
+        """Lets `copy.replace` keep `ended`."""
+        changes.setdefault("ended", self.ended)
+        return replace(self, **changes)
 
 
 def _arguments_of(status: TaskStatus[Any]) -> list[Any]:

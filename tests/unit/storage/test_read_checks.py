@@ -17,7 +17,10 @@ from logmq.broker.tables.table import read_rows
 from logmq.errors import OffsetOutOfRange, Unavailable
 from logmq.model import Format
 from logmq.problems import ProblemKind
+from logmq.records.batches import header_at
+from logmq.records.compacting import gap
 from logmq.storage.cluster.lane import LaneLog
+from logmq.storage.compaction.outdated import Outdated
 from logmq.storage.conversion import CopySpec, copy_logs
 from logmq.storage.engine import Role
 from logmq.storage.local.compaction import cleaner
@@ -94,6 +97,31 @@ async def test_conversions_and_tables_leave_out_no_frame(
             with pytest.raises(Unavailable):
                 await copy_logs(store, [copy])
         assert store.bounds(copy.partition).high_watermark == 0
+
+
+async def test_compaction_reports_no_problem_if_its_segments_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = compacted_bench()
+    loop = asyncio.get_running_loop()
+    read_segment = cleaner.read_segment
+
+    def trim_and_read(*arguments: object) -> object:
+        asyncio.run_coroutine_threadsafe(store.trim(T0, 1000), loop).result()
+        return read_segment(*arguments)
+
+    monkeypatch.setattr(cleaner, "read_segment", trim_and_read)
+    async with SimulatedBackend(1).open(bench) as store:
+        await Writer(1, bench).write(store, 16)
+        await compact(store, bench)
+        assert store.bounds(T0).log_start_offset > 0
+        assert not store.metrics.problems.current()
+
+
+def test_compaction_resumes_inside_an_empty_batch() -> None:
+    """A round that is interrupted can leave one across the offset up to which the log is noted as compacted."""
+    outdated = Outdated(12, 0, lambda _: False, lambda: None)
+    for data in [*gap(0, 62), *gap(62, 70)]:
+        assert outdated.add(header_at(data, 0), data)
+    assert outdated.next_offset == 70
 
 
 # -- a log that changes while an object is being fetched ---------------------------------------------------------------

@@ -288,7 +288,7 @@ def _stored(run: Sequence[Extent], pieces: Sequence[bytes]) -> Iterator[StoredBa
 
 
 def _add(outdated: Outdated, found: Iterator[StoredBatch]) -> bool:
-    return all(outdated.add(header, data) for header, data, _ in found if header.base_offset >= outdated.next_offset)
+    return all(outdated.add(header, data) for header, data, _ in found if header.next_offset > outdated.next_offset)
 
 
 def _rewrite(

@@ -83,6 +83,11 @@ class Outdated:
 
         Raises: CorruptBatch, and as `is_aborted`.
         """
+        if header.base_offset < self.first_offset == self.next_offset:
+            # An interrupted round has joined the end of the compacted part and what follows into one empty batch.
+            self.first_offset = self.next_offset = header.next_offset
+            return True
+
         check_adjoining(self.next_offset, header.base_offset)
         has_keys = header.record_count and not header.attributes & CONTROL and not self._is_aborted(header)
         if not self._latest.count and not has_keys:  # an empty batch may have any number of offsets

@@ -136,7 +136,7 @@ def collect(work: Round, is_aborted: IsAborted, pause: Pause) -> Outdated:
         if part.next_offset <= first_offset:
             continue
         for header, data, _ in read_segment(work.look.log.spec.partition, work.look.segments[part.base_offset]):
-            if header.base_offset >= first_offset and not outdated.add(header, data):
+            if header.next_offset > first_offset and not outdated.add(header, data):
                 return outdated
     return outdated
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -133,7 +133,8 @@ class LocalCompaction:
     async def _try(self, log: PartitionLog) -> None:
         try:
             async with self._work_files:
-                await self._compact(log)
+                with self._yielding_to_deletion(log):
+                    await self._compact(log)
             self._maintenance.problems.clear(ProblemKind.COMPACTION, str(log.spec.partition))
         except Unavailable:
             raise
@@ -146,6 +147,16 @@ class LocalCompaction:
             if isinstance(error, IndexDamaged):
                 with suppress(OSError):
                     await self._maintenance.repair(log)
+
+    @contextmanager
+    def _yielding_to_deletion(self, log: PartitionLog) -> Iterator[None]:
+        """End the block without an error if a trim or a drop removes a file that it needs."""
+        start_offset = log.log_start_offset
+        try:
+            yield
+        except FileNotFoundError:
+            if log.log_start_offset == start_offset and self._logs.get(log.spec.partition) is log:
+                raise
 
     async def _compact(self, log: PartitionLog) -> None:
         """One round. Raises: LogMQError, OSError, Stopped."""
@@ -187,7 +198,9 @@ class LocalCompaction:
         """
         try:
             async with self._work_files:
-                return await self._cut(log)
+                with self._yielding_to_deletion(log):
+                    return await self._cut(log)
+                return False
         except Stopped:
             raise Unavailable("the broker is stopping") from None
         except IndexDamaged:

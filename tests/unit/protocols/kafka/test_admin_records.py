@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from kio.schema.errors import ErrorCode
+from tests.contract.plain_appends import T0, put, read_all
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 
 from logmq.config import DAY, Config
 from logmq.limits import PRODUCER_ID_BLOCK_SIZE
-from logmq.model import TopicPartition
+from logmq.model import Format, TopicPartition
 from logmq.protocols.kafka.api import APIS
 from logmq.storage.engine import ProducerBatch
 
@@ -48,6 +49,14 @@ async def test_records_are_deleted_up_to_an_offset_for_good(tmp_path: Path) -> N
     async with admin_session(tmp_path) as client:
         bounds = [client.broker.records.bounds(one) for one in client.broker.topics.get("t").partitions()]
         assert [(one.log_start_offset, one.high_watermark) for one in bounds] == [(4, 10), (10, 10)]
+
+
+async def test_a_plain_topic_keeps_the_record_at_the_offset(client: AdminSession) -> None:
+    """Kafka's clients see these records at 5, 11 and 17, the last bytes of their frames."""
+    await client.broker.topics.create("t", format=Format.PLAIN, partition_count=1, overrides={})
+    await put(client.broker.records, T0, b"m0", b"m1", b"m2")
+    assert await trim(client, "t", 11) == [(6, ErrorCode.none)]
+    assert await read_all(client.broker.records, T0, 6) == [b"m1", b"m2"]
 
 
 async def test_what_cannot_be_deleted_is_said_by_code(client: AdminSession) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from logmq.config.ignored_settings import parse_overrides
-from logmq.errors import InternalTopic, InvalidPartitionCount, LogMQError, OffsetOutOfRange, TopicNotAuthorized
+from logmq.errors import Damaged, InternalTopic, InvalidPartitionCount, LogMQError, OffsetOutOfRange, TopicNotAuthorized
 from logmq.limits import ADMIN_ITEMS_MAX, PARTITION_COUNT_MAX
 from logmq.model import Format, TopicPartition
 from logmq.protocols.kafka import configs
@@ -17,6 +18,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
+from logmq.protocols.kafka.plain import find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns, in_turns
@@ -283,4 +285,7 @@ async def _trim(partition: TopicPartition, offset: int, context: KafkaContext) -
     end = bounds.high_watermark
     if offset != _HIGH_WATERMARK and not 0 <= offset <= end:
         raise OffsetOutOfRange(offset, bounds.log_start_offset, end)
+    if topic.format is Format.PLAIN and bounds.log_start_offset < offset < end:
+        with suppress(Damaged, OffsetOutOfRange):  # then there is no record to keep
+            offset = min(offset, await find_frame(context.broker, partition, offset))  # it has its last byte's offset
     return await context.broker.trim(partition, end if offset == _HIGH_WATERMARK else offset)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from logmq.broker.cluster import ClusterAccess
 from logmq.broker.compressor import CompressingStore, Compressor
 from logmq.broker.topics import Topics
-from logmq.errors import InternalTopic, KeyMissing, NotLeader
+from logmq.errors import InternalTopic, KeyMissing, NotLeader, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.model import INTERNAL_TOPICS, Format, TopicMetadata, TopicPartition
 from logmq.records import batches
@@ -114,7 +114,15 @@ class TopicLogs:
 
         Raises: UnknownTopic, UnknownPartition, Damaged, Unavailable.
         """
-        offset = await self.records.find_timestamp(partition, timestamp_ms)
+        while True:
+            offset = await self.records.find_timestamp(partition, timestamp_ms)
+            try:
+                return await self._find_from(partition, offset, timestamp_ms)
+            except OffsetOutOfRange as error:  # records were deleted during the search
+                if error.log_start_offset <= offset:
+                    raise
+
+    async def _find_from(self, partition: TopicPartition, offset: int, timestamp_ms: int) -> tuple[int, int]:
         if offset >= self.records.bounds(partition).high_watermark:
             return -1, -1
         if self.topics.get(partition.topic).format is Format.PLAIN:
@@ -147,26 +155,27 @@ class TopicLogs:
     async def _find_record(self, partition: TopicPartition, offset: int, timestamp_ms: int) -> tuple[int, int]:
         while (chunk := await self.records.read(partition, offset, READ_SIZE, uncommitted=True)).data:
             if is_small(chunk.data, READ_SIZE):
-                found = _first_record_at(chunk.data, timestamp_ms)
+                found = _first_record_at(chunk.data, offset, timestamp_ms)
             else:
-                found = await asyncio.to_thread(_first_record_at, chunk.data, timestamp_ms)
+                found = await asyncio.to_thread(_first_record_at, chunk.data, offset, timestamp_ms)
             if found is not None:
                 return found
             offset = chunk.next_offset
         return -1, -1
 
 
-def _first_record_at(data: bytes, timestamp_ms: int) -> tuple[int, int] | None:
-    """As `find_timestamp`, in some batches. One that cannot be read has the time in its header."""
+def _first_record_at(data: bytes, offset: int, timestamp_ms: int) -> tuple[int, int] | None:
+    """As `find_timestamp`, in some batches from `offset` on. One that cannot be read has the time in its header."""
     for position, header in batches.headers(data):
         if header.max_timestamp_ms < timestamp_ms and header.is_dated:
             continue
+        first_offset = max(offset, header.base_offset)  # the log may start inside the batch
         if header.base_timestamp_ms < 0 and header.max_timestamp_ms >= timestamp_ms:
-            return header.base_offset, header.max_timestamp_ms
+            return first_offset, header.max_timestamp_ms
         try:
             for record in decode(data[position : position + header.size], DECOMPRESSED_SIZE_MAX):
-                if record.timestamp_ms >= timestamp_ms:
+                if record.offset >= offset and record.timestamp_ms >= timestamp_ms:
                     return record.offset, record.timestamp_ms
         except (MalformedRecord, CannotDecompress):
-            return header.base_offset, header.max_timestamp_ms
+            return first_offset, header.max_timestamp_ms
     return None

@@ -108,17 +108,21 @@ READERS = [read_directly, follow_directly, read_as_text, read_one_as_text, read_
 def expiring(monkeypatch: pytest.MonkeyPatch) -> Iterator[logmq.Broker]:
     """A broker that deletes the first of two messages after a reader has asked for it, and before it is read."""
 
-    async def trim_and_read(store: FaultyStore, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+    async def trim_and_read(store: FaultyStore, partition: TopicPartition, offset: int, size_max: int, **_) -> Chunk:
         await store.trim(partition, 1)
         return await read(store, partition, offset, size_max)
 
     read = FaultyStore.read
-    monkeypatch.setattr(FaultyStore, "read_nowait", lambda *_: None)
+    monkeypatch.setattr(FaultyStore, "read_nowait", lambda *_, **__: None)
     monkeypatch.setattr(FaultyStore, "read", trim_and_read)
     with logmq.testing.Broker() as broker:
         broker.create_topic("orders", 1)
         broker.append_many("orders", ["expires", "stays"])
         yield broker
+
+
+def test_a_search_by_time_outlasts_the_deletion_of_earlier_messages(expiring: logmq.Broker) -> None:
+    assert read_over_http(expiring, "2020-01-01T00:00:00Z") == [b"stays"]
 
 
 @pytest.mark.parametrize("reader", READERS)

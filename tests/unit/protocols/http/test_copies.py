@@ -211,12 +211,13 @@ async def test_copy_skips_records_that_are_deleted_meanwhile(http: HttpStage, mo
         await http.post("t", {"value": f"{number}" * 20_000})
     read = http.broker.broker.records.read
 
-    async def trimming(partition: TopicPartition, offset: int, *args: Any) -> Any:
+    async def trimming(partition: TopicPartition, offset: int, *args: Any, **_) -> Any:
         if offset == 1:
             await http.broker.broker.trim(partition, 3)
         return await read(partition, offset, *args)
 
     monkeypatch.setattr(http.broker.broker.records, "read", trimming)
+    monkeypatch.setattr(http.broker.broker.records, "read_nowait", lambda *_, **__: None)
     name, end = (await copy(http, "t", "u"))[-1]
     assert (name, end["done"], end["copied_records"]) == ("end", 5, 3)
     monkeypatch.undo()

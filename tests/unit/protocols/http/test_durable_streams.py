@@ -308,7 +308,7 @@ async def test_a_read_that_reaches_damage_returns_what_comes_before_it(http: Htt
     await post(http, "s", TEXT, b"damaged")
     chunk = await http.broker.broker.records.read(TopicPartition("s", 0), 0, 1024)
 
-    def read(partition: TopicPartition, offset: int, size_max: int) -> Any:
+    def read(partition: TopicPartition, offset: int, size_max: int, **_) -> Any:
         if offset >= 1:
             raise Damaged(str(partition), 1, 2)
         return Chunk(0, 1, chunk.data[: next(batches.headers(chunk.data))[1].size])

@@ -277,7 +277,7 @@ async def test_a_read_that_reaches_damage_returns_the_records_before_it(http: Ht
     await fill(http, "t", 2)
     intact = http.broker.broker.records.read_nowait
 
-    def read(partition: TopicPartition, offset: int, size_max: int) -> Any:
+    def read(partition: TopicPartition, offset: int, size_max: int, **_) -> Any:
         if offset >= 2:
             raise Damaged(str(partition), 2, 5)
         return intact(partition, offset, size_max)

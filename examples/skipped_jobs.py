@@ -14,20 +14,32 @@ import argparse
 import logmq
 
 
+def is_skipped(queue: logmq.Queue, job: logmq.JobInfo) -> bool:
+    """Whether a job is finished without a record, and no copy with its uuid has been sent."""
+    if job.state != "finished" or job.ended is not None or job.outcome is not None:
+        return False
+    try:
+        return job.uuid is None or queue.job(job.uuid).id == job.id
+    except logmq.UnknownJob:
+        return True
+
+
 def list_jobs(mq: logmq.Client, group: str, topic: str) -> None:
     """Print the id, the time of enqueueing, the task and the uuid of each finished job without a record."""
     queue = mq.queue(group, topic)
     for message in mq.topic(topic).read():
         job = queue.job(f"{message.partition}-{message.offset}")
-        if job.state == "finished" and job.ended is None and job.outcome is None:
+        if is_skipped(queue, job):
             print(job.id, message.timestamp, job.task, job.uuid)
 
 
 def send_again(mq: logmq.Client, group: str, topic: str, id: str) -> None:
     """Send a copy of a job's message. It keeps its uuid and its options, but is not skipped as a duplicate."""
-    message = mq.queue(group, topic).job(id).message
-    if message is None:
-        raise SystemExit(f"the message of job {id} has been deleted")
+    queue = mq.queue(group, topic)
+    job = queue.job(id)
+    if (message := job.message) is None or not is_skipped(queue, job):
+        print(f"left out {id}: it was not skipped, has been sent again already, or has been deleted")
+        return
     headers = [(name, value) for name, value in message.raw_headers if name != "logmq-job-dedup-id"]
     receipt = mq.topic(topic).send(message.value, key=message.raw_key, headers=headers, partition=message.partition)
     print(f"sent {id} again as {receipt.id}")
@@ -49,4 +61,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except logmq.LogMQError as error:
+        raise SystemExit(f"Error: {error}") from None

@@ -32,3 +32,7 @@ def test_a_skipped_job_is_found_and_runs_under_its_uuid(logmq_own_broker, capsys
         program["send_again"](mq, "tasks", TOPIC, line.split()[0])
         mq.work(timeout=0)
         assert double.job(skipped.uuid).result(timeout=60) == 4
+
+        program["list_jobs"](mq, "tasks", TOPIC)
+        program["send_again"](mq, "tasks", TOPIC, line.split()[0])
+        assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == ["sent", "left"]

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import sqlalchemy as sa
 
@@ -20,6 +20,8 @@ from logmq.api.outbox_databases import MYSQL_ISOLATION, may_lack_session, mysql_
 T = TypeVar("T")
 
 _MYSQL = ("mysql", "mariadb")
+_POSTGRESQL_ISOLATION: Final = "READ COMMITTED"
+"""A relay that polls in serializable transactions makes those of the application fail."""
 _POSTGRESQL_SCOPE = "SELECT current_setting('search_path'), current_user"
 _POSTGRESQL_LIMIT_LOCKS = f"SELECT set_config('idle_in_transaction_session_timeout', '{OUTBOX_CLAIM_MS}', true)"
 """Makes the server end this transaction if the relay is frozen or lost before its commit."""
@@ -147,6 +149,8 @@ class _OwnConnection:
         if self._pool is None:
             _initialize_dialect(self._engine)
             self._pool = self._engine.pool.recreate()
+            if self._dialect_name == "postgresql":
+                sa.event.listen(self._pool, "checkout", self._avoid_serializable, insert=True)
         connection = self._connection = sa.Connection(self._engine, self._pool.connect())
         connection.execution_options(stream_results=False, yield_per=0)
 
@@ -156,13 +160,24 @@ class _OwnConnection:
             self._mode = self._set_up_other(connection)
         return connection
 
+    def _avoid_serializable(self, dbapi_connection: Any, entry: sa.pool.ConnectionPoolEntry, _proxy: object) -> None:
+        """Runs before the application's listeners. Once they have begun a transaction, its level is fixed."""
+        dialect = self._engine.dialect
+        is_serializable = dialect.default_isolation_level == "SERIALIZABLE"
+        if is_serializable and not _may_be_in_transaction(dialect, entry.driver_connection):
+            dialect.set_isolation_level(dbapi_connection, _POSTGRESQL_ISOLATION)
+
     def _set_up_postgresql(self, connection: sa.Connection) -> _Mode:
         driver_connection: Any = connection.connection.driver_connection
         if connection.dialect.driver == "psycopg":
             # Behind PgBouncer, the name of a prepared statement may stand for that of another client.
             driver_connection.prepare_threshold = None
 
-        if not self._trusts_session or _may_be_in_transaction(connection):
+        if _may_be_in_transaction(connection.dialect, driver_connection):
+            return _Mode.CHECKOUT
+        if not connection.connection.autocommit:
+            _use_read_committed(connection)
+        if not self._trusts_session:
             return _Mode.CHECKOUT
         if self._engine.dispatch.begin:
             return _Mode.TRANSACTION
@@ -172,8 +187,7 @@ class _OwnConnection:
         mode = _try_autocommit(connection)
         if connection.exec_driver_sql(_POSTGRESQL_SCOPE).one() == scope:
             return mode
-        connection.rollback()
-        connection.execution_options(isolation_level="READ COMMITTED")
+        _use_read_committed(connection)
         return _Mode.TRANSACTION
 
     def _set_up_other(self, connection: sa.Connection) -> _Mode:
@@ -193,12 +207,16 @@ def _initialize_dialect(engine: sa.Engine) -> None:
             first.commit()  # it stays in that pool, and a rollback would undo what listeners have set
 
 
-def _may_be_in_transaction(connection: sa.Connection) -> bool:
+def _use_read_committed(connection: sa.Connection) -> None:
+    connection.rollback()  # only for SQLAlchemy
+    connection.execution_options(isolation_level=_POSTGRESQL_ISOLATION)
+
+
+def _may_be_in_transaction(dialect: sa.Dialect, driver_connection: Any) -> bool:
     """Whether a listener may have begun one on a connection to PostgreSQL that has just come out of its pool."""
-    driver_connection: Any = connection.connection.driver_connection
-    if connection.dialect.driver == "asyncpg":
+    if dialect.driver == "asyncpg":
         return bool(driver_connection.is_in_transaction())
-    if connection.dialect.driver in ("psycopg", "psycopg2"):
+    if dialect.driver in ("psycopg", "psycopg2"):
         return bool(driver_connection.info.transaction_status)  # 0 is idle
     return True  # pg8000 does not tell, and behind PgBouncer it needs a transaction anyway
 

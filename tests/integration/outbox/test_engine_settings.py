@@ -22,6 +22,7 @@ pytestmark = pytest.mark.needs("postgresql")
 SET = "SET search_path = tenant"
 SET_LOCAL = "SET LOCAL search_path = tenant"
 IN_TENANT = {"schema_translate_map": {None: "tenant"}}
+SERIALIZABLE = {"isolation_level": "SERIALIZABLE"}
 DRIVERS = ["psycopg", "psycopg_async", "asyncpg"]
 
 
@@ -189,7 +190,9 @@ def test_an_idle_relay_does_no_more_than_the_setting_needs(tenant, setting, pool
 
 @pytest.mark.parametrize("setting", ["checkout", "begin"])
 def test_a_transaction_is_repeated_after_a_serialization_failure(tenant, setting):
-    SETTINGS[setting](tenant.start_relay(isolation_level="SERIALIZABLE"))
+    engine = tenant.start_relay()
+    SETTINGS[setting](engine)
+    listen(setting, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", engine)
     tenant.web.order(1)
     waiting = sa.text("SELECT count(*) FROM pg_locks WHERE NOT granted")
     with ThreadPoolExecutor() as pool, tenant.web.engine.begin() as other:
@@ -197,6 +200,44 @@ def test_a_transaction_is_repeated_after_a_serialization_failure(tenant, setting
         relayed = pool.submit(tenant.relay.relay_batch)
         until(lambda: relayed.done() or other.scalar(waiting))
     assert relayed.result()
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    ("event", "options"),
+    [
+        ("checkout", SERIALIZABLE),
+        ("engine_connect", SERIALIZABLE),
+        ("begin", SERIALIZABLE),
+        ("begin", {"execution_options": SERIALIZABLE}),
+    ],
+)
+def test_polling_does_not_fail_a_serializable_transaction(tenant, driver, event, options):
+    engine = tenant.start_relay(driver, **options)
+    listen(event, "SELECT set_config('search_path', 'tenant', true)", engine)
+    tenant.execute("CREATE TABLE tenant.prices AS SELECT 1 AS price")
+
+    web = sa.create_engine(tenant.url, poolclass=sa.NullPool, execution_options=IN_TENANT, **SERIALIZABLE)
+    with web.begin() as connection:
+        connection.exec_driver_sql("SELECT * FROM tenant.prices")
+        with web.begin() as other:
+            other.exec_driver_sql("UPDATE tenant.prices SET price = 2")
+        assert [tenant.relay.relay_batch() for _ in range(2)] == [False, False]
+        tenant.web.outbox.enqueue(connection, tenant.web.ship, 1)
+    assert tenant.relay.relay_batch()
+
+
+def test_a_local_setting_has_no_effect_if_the_engine_has_no_transactions(tenant):
+    engine = tenant.start_relay(isolation_level="AUTOCOMMIT", connect_args={"options": "-c search_path=tenant"})
+    listen("begin", "SET LOCAL search_path = public", engine)
+    tenant.check_relaying()
+
+
+def test_the_application_keeps_its_isolation_level(tenant):
+    engine = tenant.start_relay(**SERIALIZABLE)
+    tenant.relay.relay_batch()
+    with engine.connect() as connection:
+        assert connection.get_isolation_level() == "SERIALIZABLE"
 
 
 def test_the_server_ends_the_transaction_of_a_frozen_relay(tenant):

@@ -1,6 +1,7 @@
 """The worker commands as the first process of a container."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -30,16 +31,20 @@ def run():
 """
 APP = f"import logmq\nmq = logmq.Client()\n@mq.task{TASK}run.using(dedup_id='once').enqueue()"
 SETTINGS = "INSTALLED_APPS = ['logmq.django']\nTASKS = {'default': {'BACKEND': 'logmq.django.TaskBackend'}}"
+CTRL_C = b"\x03"
+CTRL_Z = b"\x1a"
+UNSHARE = ["unshare", "--pid", "--kill-child", "--mount-proc"]
 LOGMQ = [sys.executable, "-m", "logmq"]
 
 
 @pytest.fixture
 def container(logmq_own_broker, tmp_path):
     @contextmanager
-    def running(*command):
+    def running(*command, launcher=(*UNSHARE, "setsid"), stdin=None):
         variables = {"LOGMQ_SERVER": logmq_own_broker.address, "PYTHONPATH": str(Path(logmq.__file__).parents[1])}
         with subprocess.Popen(
-            ["unshare", "--pid", "--kill-child", "--mount-proc", "setsid", *command],
+            [*launcher, *command],
+            stdin=stdin,
             cwd=tmp_path,
             env=environment(variables),
             stdout=subprocess.PIPE,
@@ -105,3 +110,46 @@ def test_a_program_with_threads_or_children_is_not_forked(container, tmp_path, s
     program = f"import os, signal, threading; {start}; from logmq.cli.main import main; main(['worker', 'app:mq'])"
     with container(sys.executable, "-c", program) as process:
         assert process.wait() == 41
+
+
+def test_logmq_work_is_not_forked_if_there_are_threads(container, logmq_own_broker):
+    logmq_own_broker.topic("jobs").send(b"")
+    start = "threading.Thread(target=threading.Event().wait, daemon=True).start()"
+    arguments = ["work", "jobs", "--group=g", "--count=1", "--", "sh", "-c", "echo parent $PPID."]
+    program = f"import threading; {start}; from logmq.cli.main import main; main({arguments})"
+    with container(sys.executable, "-c", program) as process:
+        assert "parent 1." in process.stdout.read()
+
+
+def test_logmq_can_be_in_a_zip_archive(container, tmp_path):
+    archive = shutil.make_archive(tmp_path / "library", "zip", Path(logmq.__file__).parents[1], "logmq")
+    (tmp_path / "app.py").write_text("import os; os._exit(7)")
+    with container("env", f"PYTHONPATH={archive}", *LOGMQ, "worker", "app:mq") as process:
+        assert process.wait() == 7
+
+
+@pytest.mark.parametrize(
+    ("launcher", "keys"),
+    [
+        ([*UNSHARE, "setsid", "--ctty"], CTRL_Z + CTRL_C),
+        (["setsid", "--ctty", *UNSHARE], CTRL_C),  # Ctrl-Z would stop unshare itself
+    ],
+)
+def test_the_worker_keeps_the_terminal(container, tmp_path, launcher, keys):
+    """It can read from it, Ctrl-Z does not stop it, and Ctrl-C counts once."""
+    (tmp_path / "app.py").write_text(f"print(open('/dev/tty').readline(), flush=True)\n{APP}")
+    (tmp_path / "job").write_text(f"trap '' INT{JOB}")
+    master, slave = os.openpty()
+    with (
+        os.fdopen(master, "wb", buffering=0) as keyboard,
+        os.fdopen(slave) as terminal,
+        container(*LOGMQ, "worker", "app:mq", launcher=launcher, stdin=terminal) as process,
+    ):
+        keyboard.write(b"hello\n")
+        assert process.stdout.readline() == "hello\n"
+        until((tmp_path / "reaped").exists)
+        keyboard.write(keys)
+        assert any("waiting for running jobs" in line for line in process.stdout)
+        (tmp_path / "go").touch()
+        assert "exit code 3" in process.stdout.read()
+        assert process.wait() == 0

@@ -15,26 +15,44 @@ from pathlib import Path
 
 
 def run_under_init() -> None:
-    """In process 1, return in a child process. Call it before starting any thread, event loop or process."""
-    if os.getpid() != 1:
+    """In process 1, return in a child process, unless there are threads, which a fork would lose."""
+    if os.getpid() != 1 or not _has_one_thread():
         return
 
     # Signals that arrive before the init process is ready stay pending.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     on_child = signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # ignoring it would discard the worker's exit code
+
+    # The two need separate process groups, or Ctrl-C would arrive twice, which stops the running jobs.
+    leads_group = os.getpgrp() == 1
     if worker_id := os.fork():
+        if not leads_group:
+            os.setpgid(0, 0)
+        if not Path(__file__).is_file():  # as in a zip archive
+            os._exit(_serve(worker_id))
         # A new program frees the application's memory. The original arguments are only for `ps` and health checks.
         os.execv(sys.executable, [sys.executable, "-I", "-S", __file__, str(worker_id), *sys.orig_argv[1:]])
 
-    os.setsid()  # or Ctrl-C would arrive twice, which stops the running jobs
+    if leads_group:
+        _leave_group()
+    if signal.getsignal(signal.SIGTSTP) == signal.SIG_DFL:
+        signal.signal(signal.SIGTSTP, signal.SIG_IGN)  # no shell would resume the worker after Ctrl-Z
     signal.signal(signal.SIGCHLD, on_child or signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def run_under_init_if_safe() -> None:
-    """As `run_under_init`, unless the application has started threads or children already, which a fork would lose."""
-    if os.getpid() == 1 and _has_one_thread() and not _has_children():
+    """As `run_under_init`, unless the application has started children already, which a fork would lose."""
+    if os.getpid() == 1 and not _has_children():
         run_under_init()
+
+
+def _leave_group() -> None:
+    """Start a process group, which takes over the terminal if process 1 has it. SIGTTOU must be blocked."""
+    os.setpgid(0, 0)
+    with suppress(OSError), Path("/dev/tty").open("rb", buffering=0) as terminal:
+        if os.tcgetpgrp(terminal.fileno()) == 1:
+            os.tcsetpgrp(terminal.fileno(), os.getpid())
 
 
 def _has_one_thread() -> bool:

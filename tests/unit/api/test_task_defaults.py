@@ -3,7 +3,9 @@
 import dataclasses
 import itertools
 import json
+import re
 from collections import defaultdict, deque
+from datetime import UTC, date, datetime
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -99,7 +101,7 @@ def store(value, kind=None):
 
 
 def with_marks_of_0_2_0(stored):
-    return stored.replace(b'"\t: ', b'"\t:').replace(b'"\t:\t', b'"\t:')
+    return re.sub(b'"\t:[\t ]+', b'"\t:', stored)
 
 
 with_both_marks = pytest.mark.parametrize("written", [bytes, with_marks_of_0_2_0])
@@ -275,3 +277,34 @@ def test_a_model_that_forbids_extra_fields_may_lose_unset_ones_and_keeps_the_oth
     value = create_model("Charge", key=KEY, trace=KEY, api=(str, "v1"))()
     after = create_model("Charge", __config__={"extra": "forbid"}, key=KEY)
     assert dict(ValueType(after).decode(written(store(value)))) == {"key": value.key}
+
+
+STARTS = [(date, datetime(2026, 1, 1, hour, tzinfo=UTC)) for hour in (1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "written", "expected"),
+    [
+        (*STARTS, bytes, STARTS[1][1]),
+        (*STARTS, with_marks_of_0_2_0, STARTS[1][1]),
+        ((int, None), (int, 5), bytes, 5),
+        ((int, None), (int | None, 5), bytes, None),
+    ],
+)
+def test_a_constant_that_was_never_valid_gives_way_if_the_worker_refuses_it(before, after, written, expected):
+    value = create_model("Report", key=KEY, api=(str, "v1"), part=before)()
+    stored = written(store([value], list[type(value)]))
+
+    [arrived] = ValueType(list[create_model("Report", key=KEY, api=(str, "v2"), part=after)]).decode(stored)
+    assert dict(arrived) == {"key": value.key, "api": "v1", "part": expected}
+    assert (arrived.model_fields_set, made[-1]) == (set(), value.key)
+    with pytest.raises(msgspec.ValidationError, match="api"):
+        ValueType(list[create_model("Report", key=KEY, api=(Literal["v2"], "v2"), part=after)]).decode(stored)
+
+
+@with_both_marks
+@pytest.mark.parametrize(("before", "after"), [((int | None, None), (int, 5)), ((str, "a"), (int, None))])
+def test_a_constant_that_was_valid_does_not_give_way(before, after, written):
+    stored = written(store(create_model("Report", part=before)()))
+    with pytest.raises(ValueError, match="part"):
+        ValueType(create_model("Report", part=after)).decode(stored)

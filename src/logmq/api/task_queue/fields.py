@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import is_dataclass
+from functools import cache
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 
 import msgspec
@@ -20,6 +22,17 @@ _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)
 def has_factory(field: Any) -> bool:
     """Whether the application's code makes the default of a field of a pydantic model."""
     return field.default_factory is not None and field.default_factory not in _EMPTY_COLLECTIONS
+
+
+@cache
+def by_name() -> dict[str, Any]:
+    """The option that accepts the name of a field as well as its alias. It exists since pydantic 2.11."""
+    try:
+        from pydantic import TypeAdapter  # noqa: PLC0415 - it is optional
+    except ImportError:  # the program uses pydantic 1 for something else
+        return {}
+
+    return {"by_name": True} if "by_name" in inspect.signature(TypeAdapter.validate_json).parameters else {}
 
 
 # -- values ------------------------------------------------------------------------------------------------------------

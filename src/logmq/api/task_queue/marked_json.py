@@ -22,6 +22,8 @@ import msgspec
 class Mark(Enum):
     """What stands between the name of an unset field and its value."""
 
+    INVALID = b'"\t:\t '
+    """The value is a constant default that its own model refuses as input."""
     OWN = b'"\t: '
     """The value is the instance's own: a factory has made it, or it was changed in place."""
     INEXACT = b'"\t:\t'

@@ -2,7 +2,8 @@
 
 pydantic validates its input, but not defaults. So a constant default is left out of the input, as in the caller's code,
 and the value of a default factory is put in, so that the factory does not run again. Whatever was left out is compared
-with what is stored, and put in if it differs. A stored value therefore arrives, or decoding fails.
+with what is stored, and put in if it differs. A stored value therefore arrives, or decoding fails. The exception is a
+constant that was never valid input: it gives way to the reader's default.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import msgspec
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import json_encoder
 from logmq.api.task_queue.changes import is_exact_copy
-from logmq.api.task_queue.fields import Part, Place, has_factory, parts_of, without_root
+from logmq.api.task_queue.fields import Part, Place, by_name, has_factory, parts_of, without_root
 from logmq.api.task_queue.marked_json import (
     Mark,
     Unset,
@@ -74,7 +75,8 @@ def _marked(whole: Any, only_set: Any) -> Any:
 
 
 def _mark_own_values(tree: Any, value: object) -> Iterator[tuple[Unset, object]]:
-    """Mark the unset fields that do not have a constant default, and yield each with its value."""
+    """Mark the unset fields, and yield those that do not have a constant default, each with its value."""
+    constants = {}
     for part in parts_of(value, tree):
         branch = tree[part.key]
         if not part.is_unset:
@@ -84,12 +86,36 @@ def _mark_own_values(tree: Any, value: object) -> Iterator[tuple[Unset, object]]
         unset = branch if isinstance(branch, Unset) else Unset(Mark.DEFAULT, branch)  # within another unset field
         tree[part.key] = unset
         if part.is_constant_default:
+            constants[part.key] = unset
             continue
         unset.mark = Mark.OWN
         if not _is_read_as_written(part):
             tree[part.name] = tree.pop(part.key)
         yield unset, part.value
         yield from _mark_own_values(unset.tree, part.value)
+
+    if constants:
+        for key in constants.keys() & _invalid_keys(without_root(value), tree):
+            constants[key].mark = Mark.INVALID
+
+
+def _invalid_keys(model: Any, tree: dict[str, Any]) -> set[str]:
+    """The keys that a model refuses in its own JSON. Objects do not count, as they may have valid fields to keep."""
+    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
+
+    with suppress(Exception):  # the user's validators may raise anything
+        try:
+            model.__pydantic_validator__.validate_json(plain_json(tree), **by_name())
+        except ValidationError as error:
+            refused = {step for problem in error.errors() for step in problem["loc"][:1]}
+            return {key for key, part in tree.items() if key in refused and not _has_object(part)}
+    return set()
+
+
+def _has_object(tree: Any) -> bool:
+    if isinstance(tree, Unset):
+        return _has_object(tree.tree)
+    return any(map(_has_object, tree)) if isinstance(tree, list) else isinstance(tree, dict)
 
 
 def _is_read_as_written(part: Part) -> bool:
@@ -150,8 +176,15 @@ class _Decoding:
 
     def value(self) -> Any:
         first = value = self._first_value()
-        while differing := self._differing_in(value) - self._given:
-            value = self._decode_with(self._given | differing)
+        replaced: set[Unset] = set()
+        while differing := self._differing_in(value) - self._given - replaced:
+            try:
+                value = self._decode_with(self._given | differing)
+            except _REFUSALS as error:
+                invalid = differing & self._never_valid(value, _refused_keys(error))
+                if not invalid:
+                    raise
+                replaced |= invalid
 
         if value is not first:
             _copy_fields_set(first, value)
@@ -194,8 +227,15 @@ class _Decoding:
         return self._decode_with(self._allowed)
 
     def _decode_with(self, given: set[Unset]) -> Any:
+        value = self._decode(plain_json(with_only(self._tree, given.__contains__)))
         self._given = given
-        return self._decode(plain_json(with_only(self._tree, given.__contains__)))
+        return value
+
+    def _never_valid(self, value: object, keys: set[object]) -> set[Unset]:
+        """The constants under these keys that their sender's model would have refused too."""
+        marked = {unset for key, unset in unset_in(self._tree) if key in keys and unset.mark is Mark.INVALID}
+        parts = _marked_parts(self._tree, value)
+        return marked | {unset for unset, part in parts if part.key in keys and _looks_invalid(unset, part)}
 
     def _differing_in(self, value: object) -> set[Unset]:
         """The unset fields for which a value does not have what is stored."""
@@ -243,6 +283,14 @@ def _mark_within_default(tree: Any, place: Place) -> None:
 def _looks_exact(unset: Unset, place: Place) -> bool:
     """An application's factory that makes an empty collection usually makes a special one, such as a `defaultdict`."""
     return place.is_exact and unset.tree not in ({}, []) and _MASKED_SECRET not in plain_json(unset)
+
+
+def _looks_invalid(unset: Unset, part: Part) -> bool:
+    """Release 0.2.0 does not mark an invalid constant. The sign is that the reader has one of the same JSON type."""
+    if unset.mark is not Mark.DEFAULT or not part.is_constant_default:
+        return False
+    own = decode_exactly(_encode(part.model))
+    return part.key in _invalid_keys(part.model, own) and type(own[part.key]) is type(unset.tree)
 
 
 def _comparable(tree: Any, place: Place) -> Hashable:

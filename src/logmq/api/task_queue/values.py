@@ -5,12 +5,11 @@ A value is stored in the first format from which it can be read back. Earlier re
 
 from __future__ import annotations
 
-import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import is_dataclass
-from functools import cache, partial
+from functools import partial
 from types import NoneType
 from typing import Any, NamedTuple, TypeVar
 
@@ -21,6 +20,7 @@ from logmq.api.arguments.json_values import Conversions, contains, json_decoder,
 from logmq.api.task_queue import annotations as kinds
 from logmq.api.task_queue.changes import Change, find_change, find_dropped_field
 from logmq.api.task_queue.fields import Place, has_set
+from logmq.api.task_queue.fields import by_name as _by_name
 from logmq.api.task_queue.marked_json import set_part
 from logmq.api.task_queue.unset_fields import as_inexact, decode_marked, with_marks
 
@@ -241,14 +241,3 @@ def _pydantic(kind: Any, **validation: Any) -> _Library:
 
     dumps = [_Dump.of(encoder, by_alias=True), _Dump.of(encoder, by_alias=False)]
     return _Library(dumps, partial(adapter.validate_json, **validation, **_by_name()), checking)
-
-
-@cache
-def _by_name() -> dict[str, Any]:
-    """The option that accepts the name of a field as well as its alias. It exists since pydantic 2.11."""
-    try:
-        from pydantic import TypeAdapter  # noqa: PLC0415 - it is optional
-    except ImportError:  # the program uses pydantic 1 for something else
-        return {}
-
-    return {"by_name": True} if "by_name" in inspect.signature(TypeAdapter.validate_json).parameters else {}

@@ -308,3 +308,14 @@ def test_a_constant_that_was_valid_does_not_give_way(before, after, written):
     stored = written(store(create_model("Report", part=before)()))
     with pytest.raises(ValueError, match="part"):
         ValueType(create_model("Report", part=after)).decode(stored)
+
+
+@with_both_marks
+@pytest.mark.parametrize(("kind", "sent", "other"), [(int, 5, 6), (list[int], [5], [6])])
+def test_a_value_of_a_factory_that_a_validator_would_change_is_refused(kind, sent, other, written):
+    scaled = Annotated[kind, pydantic.AfterValidator(lambda amount: amount * 100)]
+    before = create_model("Charge", cents=(scaled, Field(default_factory=lambda: sent)))
+    after = create_model("Charge", cents=(scaled, Field(default_factory=lambda: other)))
+    stored = written(store(before()))
+    with pytest.raises(ValueError, match="cents"):
+        ValueType(after).decode(stored)

@@ -23,8 +23,6 @@ _WAIT_S = 0.25
 """A thread waits this long for the handlers, so that a record usually appears before the call returns."""
 _PENDING_MAX = 1000
 """Records that wait for a handler that is stuck. Beyond that the oldest are dropped."""
-_FIELDS = "_logmq_fields"
-"""The attribute in which a new record carries its fields."""
 
 
 class _Relay:
@@ -74,27 +72,30 @@ class Logger(logging.LoggerAdapter[logging.Logger]):
 
     def log(self, level: int, msg: object, *args: object, extra: Any = None, **options: Any) -> None:
         """All other methods for logging call this one."""
-        if self.logger.isEnabledFor(level):
-            options["stacklevel"] = options.get("stacklevel", 1) + 1
-            with _printing_errors():
-                self.logger.log(level, msg, *args, extra=extra and {_FIELDS: extra}, **options)
+        if not self.logger.isEnabledFor(level):
+            return
+
+        options["stacklevel"] = options.get("stacklevel", 1) + 1
+        with _printing_errors():
+            try:
+                self.logger.log(level, msg, *args, extra=extra, **options)
+            except KeyError:  # `logging` refuses to overwrite an attribute of the record
+                taken = vars(logging.getLogRecordFactory()(self.name, level, "", 0, msg, args, None, None, None))
+                if taken.keys().isdisjoint(extra or ()):
+                    raise
+            else:
+                return
+
+            # Within the `except` block, `exc_info=True` would mean the `KeyError`.
+            renamed = {f"logmq_{name}" if name in taken else name: value for name, value in extra.items()}
+            self.logger.log(level, msg, *args, extra=renamed, **options)
 
 
 def logger(name: str) -> Logger:
     """The logger of this name, whose records are relayed where that is necessary."""
     found = logging.getLogger(name)
-    if _unpack_fields not in found.filters:
-        found.filters.insert(0, _unpack_fields)  # the program's filters may need the fields
     found.addFilter(_is_handled_here)
     return Logger(found)
-
-
-def _unpack_fields(record: logging.LogRecord) -> bool:
-    """Make each field an attribute. If the record has one of that name already, the field gets a prefix."""
-    attributes = vars(record)
-    for name, value in attributes.pop(_FIELDS, {}).items():
-        attributes[f"logmq_{name}" if name in attributes else name] = value
-    return True
 
 
 @contextmanager

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from logmq.log_relay import logger
+from logmq.log_relay import Logger, logger
 
 
 @pytest.fixture
@@ -58,3 +58,27 @@ def test_a_handler_that_raises_loses_only_that_line(logmq_own_broker, caplog, ca
 
     assert second.uuid in caplog.text
     assert "the log server is down" in capsys.readouterr().err
+
+
+def test_a_logger_class_gets_the_fields_as_extra_and_needs_no_filters(caplog):
+    class WithContext(logging.Logger):
+        def makeRecord(self, *args):
+            record = super().makeRecord(*args)
+            *_, record.context, _ = args
+            return record
+
+    own = WithContext("logmq.own")
+    own.addHandler(caplog.handler)
+    Logger(own).warning("full", extra={"topic": "orders"})
+    (record,) = caplog.records
+    assert (record.context, record.topic) == ({"topic": "orders"}, "orders")
+
+
+@pytest.mark.usefixtures("own_attributes")
+def test_a_record_with_a_renamed_field_has_the_exception_being_handled(caplog):
+    try:
+        invert(0)
+    except ZeroDivisionError:
+        logger("logmq.server").exception("failed", extra={"reason": "ours"})
+    (record,) = caplog.records
+    assert record.exc_info[0] is ZeroDivisionError

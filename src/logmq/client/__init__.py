@@ -12,7 +12,10 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-import logmq.errors  # noqa: F401 - programs that import only this package name its errors
+# Programs that import only this package use these modules too.
+import logmq.errors
+import logmq.limits
+import logmq.model  # noqa: F401
 
 if TYPE_CHECKING:
     from logmq.client.address import Address, parse_address

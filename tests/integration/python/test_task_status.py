@@ -3,7 +3,7 @@
 import copy
 import json
 import pickle
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 
 import msgspec
 import pydantic
@@ -71,3 +71,13 @@ def test_a_job_that_was_enqueued_with_options_can_be_pickled(logmq_own_broker):
         jobs = pickle.loads(pickle.dumps([first, task.enqueue(4), task.job(first.id), task.job(first.uuid)]))
         mq.work(queues=["other"], timeout=0)
         assert [job.result() for job in jobs] == [8] * 4
+
+
+@dataclass(frozen=True)
+class LinkedStatus(logmq.TaskStatus):
+    url: str = ""
+
+
+def test_a_subclass_keeps_its_fields_in_copies_and_pickles():
+    status = LinkedStatus("waiting", 0, None, None, None, waits_for="its parents", url="/jobs/7")
+    assert copy.copy(status) == copy.deepcopy(status) == pickle.loads(pickle.dumps(status)) == status

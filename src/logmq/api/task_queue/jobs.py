@@ -94,7 +94,7 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
     ) -> None:
         # An `InitVar` would save this method, but then msgspec could not decode a status that a task has returned.
         values = state, attempts, progress, result, error, problem, uuid, waits_for
-        for field, value in zip(fields(self), values, strict=True):
+        for field, value in zip(fields(TaskStatus), values, strict=True):
             object.__setattr__(self, field.name, value)
         object.__setattr__(self, "_ended", ended)
 
@@ -113,12 +113,19 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         return replace(self, **changes)
 
 
+def _subclass_fields(status: TaskStatus[Any]) -> list[str]:
+    return [field.name for field in fields(status) if field.name not in TaskStatus.__match_args__]
+
+
 def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
-    return [getattr(status, name) for name in status.__match_args__]
+    return [getattr(status, name) for name in (*TaskStatus.__match_args__, *_subclass_fields(status))]
 
 
 def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
-    TaskStatus.__init__(status, *arguments[: len(status.__match_args__)])
+    count = len(TaskStatus.__match_args__)
+    TaskStatus.__init__(status, *arguments[:count])
+    for name, value in zip(_subclass_fields(status), arguments[count:], strict=False):
+        object.__setattr__(status, name, value)
 
 
 # A pickle has the constructor's arguments, as many as its release knew. In early versions of Python 3.11, `dataclass`
@@ -412,8 +419,8 @@ class TaskJob(_JobOfTask[R_co]):
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
         Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
 
-        In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. Without a
-        `timeout`, it raises `RuntimeError` if the job that it waits for is one of those.
+        In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. In a worker
+        for `@mq.task`, it raises `RuntimeError` if it has no `timeout` and the job that it waits for is one of those.
         """
         wait_s = wait_seconds(timeout)
         if self._ended is not None:

@@ -80,3 +80,13 @@ def test_a_task_that_was_replaced_by_accident_cannot_be_enqueued(logmq_own_broke
     for task in (first, first.using(delay=1)):
         with pytest.raises(ValueError, match="give each a name="):
             task.enqueue(user=7)
+
+
+@pytest.mark.parametrize("factory", [named, named_wrapper])
+def test_replacing_a_named_task_warns_if_it_calls_other_functions(logmq_own_broker, factory, caplog):
+    factory(logmq_own_broker, by_mail)
+    factory(logmq_own_broker, by_mail)
+    assert "replaces" not in caplog.text
+
+    factory(logmq_own_broker, by_text)
+    assert "task notify replaces one that calls other functions" in caplog.text

@@ -59,8 +59,9 @@ class Registry:
             other = task._identity.conflict_with(earlier._identity, has_own_name=task._options.has_own_name)
             if other is not None:
                 raise ValueError(f"the name {task.name!r} already belongs to {other}")
-            if _are_different(earlier, task):
-                _log.warning("task %s replaces one that calls other functions; %s", task.name, _NAME_REMEDY)
+            if task._identity.wraps_other_functions_than(earlier._identity):
+                remedy = "if you need both, give them different names" if task._options.has_own_name else _NAME_REMEDY
+                _log.warning("task %s replaces one that calls other functions; %s", task.name, remedy)
             earlier._replacement = task._function
         self.by_name[task.name] = task
 

@@ -14,7 +14,7 @@ import argparse
 import logmq
 
 
-def is_skipped(queue: logmq.Queue, job: logmq.JobInfo) -> bool:
+def is_skipped(queue: logmq.Queue[bytes], job: logmq.JobInfo[bytes]) -> bool:
     """Whether a job is finished without a record, and no copy with its uuid has been sent."""
     if job.state != "finished" or job.ended is not None or job.outcome is not None:
         return False

@@ -30,7 +30,7 @@ def test_a_single_broker_survives_repeated_faults(tmp_path: Path) -> None:
 def test_a_single_broker_survives_faults_with_shaken_threads(tmp_path: Path) -> None:
     """Every read takes a work thread, and the threads of the storage engine pause at random lines."""
     variables = {"PYTHONPATH": f"{ROOT / 'tests/platforms/shaken'}:{ROOT}"}
-    play(SingleBroker(tmp_path, variables=variables), 6, faults.ON_A_SINGLE_BROKER)
+    play(SingleBroker(tmp_path, variables=variables), 6, faults.IN_THE_SHORT_RUN)
 
 
 @pytest.mark.long

@@ -86,7 +86,10 @@ class Storm:
             for number in range(first, min(count, first + 4)):
                 await self.read(number)
             found = await self.store.find_timestamp(self.partition, self.times_ms[first])
-            assert found <= max(self.offsets[first], self.start())
+            assert all(map(self.may_be_gone, range(first, bisect_left(self.offsets, found))))
+
+    def may_be_gone(self, number: int) -> bool:
+        return self.offsets[number] < self.start() or (self.topic.settings.is_compacted and number % 2 == 1)
 
     def start(self) -> int:
         return self.store.bounds(self.partition).log_start_offset
@@ -103,8 +106,7 @@ class Storm:
         values = {record.offset: record.value for record in records}
         assert chunk.next_offset > offset
         for number in range(first, bisect_left(self.offsets, chunk.next_offset)):
-            may_be_gone = self.offsets[number] < self.start() or (self.topic.settings.is_compacted and number % 2)
-            if self.offsets[number] in values or not may_be_gone:
+            if self.offsets[number] in values or not self.may_be_gone(number):
                 assert values.get(self.offsets[number]) == value_of(number), f"message {number}, read from {first}"
         self.read_count += 1
 

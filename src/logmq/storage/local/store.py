@@ -291,8 +291,6 @@ class LocalStore:
         consult = partial(self._read_current, partition, read)
         try:
             return await self._loop.run_in_executor(self._executor, consult)
-        except FileNotFoundError:
-            pass  # a segment was deleted in the meantime
         except IndexDamaged as error:
             _log.warning("repairing an index", extra={"partition": str(partition), "reason": str(error)})
             await self._maintenance.repair(self._find(partition))
@@ -307,10 +305,11 @@ class LocalStore:
         """Read again if the log was converted or dropped meanwhile, as another one may have the names of its files."""
         while True:
             log = self._find(partition)
+            first_segment = log.segments[0]  # if it is deleted, the read may fail for lack of a file
             try:
                 found = log.replacements.read(partial(read, log))
             except Exception:
-                if self._logs.get(partition) is log:
+                if self._logs.get(partition) is log and log.segments[0] is first_segment:
                     raise
             else:
                 if self._logs.get(partition) is log:

@@ -11,8 +11,8 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from subprocess import PIPE
 from typing import TYPE_CHECKING, NamedTuple
@@ -33,6 +33,7 @@ _TAIL_SIZE = 1_000
 """Bytes at the end of standard error that become part of the reason for a failure."""
 _LAST_OUTPUT_S = 0.5
 """How long to read on after the command has exited. A process that it left behind may keep the pipe open."""
+_REAP_INTERVAL_S = 0.05
 
 
 class Result(NamedTuple):
@@ -98,6 +99,47 @@ class _Process(asyncio.SubprocessProtocol):
         self.exited.set_result(None)
 
 
+class _Reaper:
+    """Collects the orphans that have ended, if the worker is process 1 because `run_under_init` could not fork.
+
+    It has to leave the commands themselves to asyncio, which needs their exit codes.
+    """
+
+    def __init__(self) -> None:
+        self.command_ids: set[int] = set()
+        self._starts: set[asyncio.Future[None]] = set()
+        self._task = asyncio.create_task(self._reap()) if os.getpid() == 1 else None
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    @contextmanager
+    def starting(self) -> Iterator[None]:
+        """A block that starts a command, and adds it to `command_ids`."""
+        start: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._starts.add(start)
+        try:
+            yield
+        finally:
+            self._starts.remove(start)
+            start.set_result(None)
+
+    async def _reap(self) -> None:
+        while True:
+            with suppress(ChildProcessError):
+                await self._reap_ended()
+            await asyncio.sleep(_REAP_INTERVAL_S)
+
+    async def _reap_ended(self) -> None:
+        while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):  # noqa: ASYNC222
+            if self._starts:  # it may be one of these
+                await asyncio.wait(self._starts.copy())
+            if ended.si_pid in self.command_ids:
+                return
+            os.waitpid(ended.si_pid, os.WNOHANG)  # noqa: ASYNC222
+
+
 class JobCommand:
     """Runs one command any number of times, on the running event loop. Call `close` at the end. Raises: OSError."""
 
@@ -106,9 +148,11 @@ class JobCommand:
         self._keeps_output = keeps_output
         self._command = command
         self._guard = Guard()
+        self._reaper = _Reaper()
 
     def close(self) -> None:
         """End the guard, which first stops any command that is still running."""
+        self._reaper.close()
         self._guard.close()
 
     async def run(
@@ -118,16 +162,19 @@ class JobCommand:
         mark_name = new_mark_name()
         mark = f"{mark_name}=1"
         with self._guard.watching(mark) as announce:
-            transport, process = await asyncio.get_running_loop().subprocess_exec(
-                partial(_Process, keeps_output=self._keeps_output),
-                *self._command,
-                stdin=PIPE,
-                stdout=PIPE if self._keeps_output else None,
-                stderr=PIPE,
-                env={**environment, mark_name: "1"},
-                start_new_session=True,
-                preexec_fn=announce,
-            )
+            with self._reaper.starting():
+                transport, process = await asyncio.get_running_loop().subprocess_exec(
+                    partial(_Process, keeps_output=self._keeps_output),
+                    *self._command,
+                    stdin=PIPE,
+                    stdout=PIPE if self._keeps_output else None,
+                    stderr=PIPE,
+                    env={**environment, mark_name: "1"},
+                    start_new_session=True,
+                    preexec_fn=announce,
+                )
+                self._reaper.command_ids.add(transport.get_pid())
+            process.exited.add_done_callback(lambda _: self._reaper.command_ids.discard(transport.get_pid()))
             on_start()
             return await self._supervise(transport, process, data, stop, mark)
 

@@ -121,6 +121,15 @@ def test_logmq_work_is_not_forked_if_there_are_threads(container, logmq_own_brok
         assert "parent 1." in process.stdout.read()
 
 
+def test_logmq_work_with_threads_reaps_by_itself(container, logmq_own_broker, tmp_path):
+    logmq_own_broker.topic("jobs").send(b"")
+    start = "threading.Thread(target=threading.Event().wait, daemon=True).start()"
+    arguments = ["work", "jobs", "--group=g", "--", "sh", "job"]
+    program = f"import threading; {start}; from logmq.cli.main import main; main({arguments})"
+    with container(sys.executable, "-c", program) as process:
+        check_worker(process, tmp_path)
+
+
 def test_logmq_can_be_in_a_zip_archive(container, tmp_path):
     archive = shutil.make_archive(tmp_path / "library", "zip", Path(logmq.__file__).parents[1], "logmq")
     (tmp_path / "app.py").write_text("import os; os._exit(7)")

@@ -179,7 +179,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _begin_at_once(self, chunk: bytes) -> bool:
         """Begin to answer a chunk that is one whole request, if nothing is in its way."""
         repeats = self._context.repeats
-        if repeats.append is not None and self._frames.is_empty:
+        if repeats.append is not None and self._frames.is_empty and len(chunk) <= self._request_size_max:
             if self._is_blocked(PRODUCE):
                 return False
             if (answered := repeats.answer(chunk)) is not None:

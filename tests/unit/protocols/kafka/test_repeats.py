@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 from tests.support.batches import with_producer
 from tests.support.waiting import eventually
-from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields
+from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields, stage
 
+from logmq.config import Config
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.topic_ids import topic_id
@@ -85,3 +87,14 @@ async def test_a_client_that_repeats_itself_gets_what_new_ones_get(staged: Stage
         if acks or partition < 2:
             await twins.produce(partition, records, acks)
     assert twins.repeats > 50
+
+
+async def test_the_size_limit_applies_to_a_repeated_request(tmp_path: Path) -> None:
+    async with stage(tmp_path, Config(data_dir=tmp_path, kafka_request_size_max_bytes=1024)) as staged:
+        await staged.broker.topics.create("t", format=Format.BATCH)
+        client = staged.session()
+        for _ in range(3):
+            await client.ask("produce", 9, **produce_fields("t", batch(b"small")))
+        client.send("produce", 9, **produce_fields("t", batch(bytes(2000))))
+        await eventually(client.transport.is_closing)
+        assert staged.broker.bounds(TopicPartition("t", 0)).high_watermark == 3

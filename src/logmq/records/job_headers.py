@@ -8,12 +8,16 @@ logmq-job-priority   a whole number from -100 to 100. Ready jobs with a higher o
 
 These set conditions for the start of a job:
 
-logmq-job-expires         the job is dropped unless it has started by this time, or this long after it was due. If it is
-                          due at once, the broker replaces a duration with the time
+logmq-job-expires         the job is dropped unless it has started by this time, or this long after it was due
 logmq-job-after           the uuids of its parents, separated by commas. It waits until all of them are done
 logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
+
+The broker adds this to a job that is due at once and expires after a duration, if the producer has set its timestamp:
+
+logmq-job-arrived    the broker's time and the record's timestamp, in milliseconds and separated by a comma. It applies
+                     only to a record with that timestamp: a copy keeps its deadline, and a new message gets its own
 """
 
 from __future__ import annotations
@@ -39,6 +43,7 @@ AFTER = "logmq-job-after"
 EVEN_IF_FAILED = "logmq-job-even-if-failed"
 UNIQUE = "logmq-job-unique"
 EXCLUSIVE = "logmq-job-exclusive"
+ARRIVED = "logmq-job-arrived"
 _CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE})
 
 _DEAD_LETTER = "__dlq.errors.topic"
@@ -50,6 +55,7 @@ _STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08..
 _WHOLE_PRIORITY = re.compile(b"(%s%s)" % (re.escape(bytes([2 * len(_PRIORITY_NAME)])), _STORED_PRIORITY.pattern))
 """The same after the length of the name, so that a longer name does not match."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
+_ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
 _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 _DUE_MIN_MS = 10**11
@@ -161,6 +167,12 @@ def counts_from_arrival(headers: Headers) -> bool:
     return expires_after or DELAY in values
 
 
+def read_arrival(headers: Headers, timestamp_ms: int) -> int | None:
+    """When the record with this timestamp has reached a broker, if its headers say so."""
+    match = _ARRIVAL_VALUE.fullmatch(dict(headers).get(ARRIVED) or b"")
+    return int(match[1]) if match and int(match[2]) == timestamp_ms else None
+
+
 def has_conditions(headers: Iterable[tuple[str, bytes | None]]) -> bool:
     """Whether a record has any header for a condition, valid or not."""
     return any(name in _CONDITIONS for name, _ in headers)
@@ -200,13 +212,13 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
 
 
-def with_times(headers: Headers, now_ms: int) -> Headers:
-    """As `with_due_time`, and no duration is left that would count from the producer's timestamp."""
+def with_times(headers: Headers, now_ms: int, timestamp_ms: int | None) -> Headers:
+    """As `with_due_time`, and add the time of arrival if a duration would count from the producer's timestamp."""
     headers = with_due_time(headers, now_ms)
-    if not counts_from_arrival(headers):
+    if timestamp_ms is None or not counts_from_arrival(headers) or read_arrival(headers, timestamp_ms) is not None:
         return headers
-    time = b"%d" % _parse_expiry(dict(headers)[EXPIRES] or b"", now_ms)
-    return tuple([(name, time if name == EXPIRES else value) for name, value in headers])
+    others = [(name, value) for name, value in headers if name != ARRIVED]
+    return (*others, (ARRIVED, b"%d,%d" % (now_ms, timestamp_ms)))
 
 
 def _parse_key(name: str, value: bytes | None) -> bytes:

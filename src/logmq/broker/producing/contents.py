@@ -69,7 +69,7 @@ def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequenc
 
 
 def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> list[Content]:
-    """The records, with times in place of the durations in their job headers. Raises: RecordRefused."""
+    """The records, with the broker's time in the job headers that need it. Raises: RecordRefused."""
     checked = list(contents)
     is_plain = topic.format is Format.PLAIN
     needs_key = topic.settings.is_compacted
@@ -83,8 +83,10 @@ def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> 
                 check_value_only(topic, content, dated=content.timestamp_ms is not None)
             elif keeps_times and content.timestamp_ms is not None:
                 check_times(topic, content.timestamp_ms, content.timestamp_ms, now_ms)
-            if content.headers and (headers := with_times(content.headers, now_ms)) is not content.headers:
-                checked[number] = replace(content, headers=headers)
+            if content.headers:
+                headers = with_times(content.headers, now_ms, content.timestamp_ms)
+                if headers is not content.headers:
+                    checked[number] = replace(content, headers=headers)
         except LogMQError as error:
             raise RecordRefused(error, number) from error
     return checked

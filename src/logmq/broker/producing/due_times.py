@@ -1,4 +1,4 @@
-"""Job headers in Kafka's record batches: malformed ones are refused, and durations become times.
+"""Job headers in Kafka's record batches: malformed ones are refused, and durations are tied to the broker's clock.
 
 A batch is searched as bytes, and decoded only if the name of such a header occurs in it. Only a batch with a duration
 is changed; it keeps its producer, its sequence numbers, its timestamps and its compression. A batch that is
@@ -20,8 +20,8 @@ from logmq.model import Octets
 from logmq.records import batches
 from logmq.records.batches import BatchHeader, Compression
 from logmq.records.compression import ExpandsTooMuch, compress
-from logmq.records.job_headers import may_have_job_headers, with_times
-from logmq.records.records import check_count, decode_body, encode_fields
+from logmq.records.job_headers import Headers, may_have_job_headers, with_times
+from logmq.records.records import BatchRecord, check_count, decode_body, encode_fields
 
 _END_SIZE = 4096
 """How much of a large batch is searched in any case. Headers come last in a record."""
@@ -32,7 +32,7 @@ _STEP_COUNT = 1_000
 def with_due_times(
     data: Octets, found: list[tuple[int, BatchHeader]], now_ms: int, allowance: Allowance, *, has_queues: bool
 ) -> tuple[Octets, list[tuple[int, BatchHeader]]]:
-    """The batches with times in place of durations, and their positions and headers.
+    """The batches with due times and times of arrival, and their positions and headers.
 
     Raises: InvalidJobHeader, MalformedRecord, CannotDecompress, TakesLong.
     """
@@ -66,8 +66,12 @@ def _body_with_job_headers(header: BatchHeader, batch: Octets, allowance: Allowa
 
 
 def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
-    """The batch with times; None if it has no durations to replace."""
-    if all(with_times(record.headers, now_ms) is record.headers for record in decode_body(header, body)):
+    """The batch with due times and times of arrival; None if it needs neither."""
+
+    def headers_of(record: BatchRecord) -> Headers:
+        return with_times(record.headers, now_ms, record.timestamp_ms)
+
+    if all(headers_of(record) is record.headers for record in decode_body(header, body)):
         return None
 
     remaining = decode_body(header, body)
@@ -78,7 +82,7 @@ def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
             encode_fields(
                 [record.key for record in records],
                 [record.value for record in records],
-                [with_times(record.headers, now_ms) for record in records],
+                [headers_of(record) for record in records],
                 [record.timestamp_ms - header.base_timestamp_ms for record in records],
                 range(first, first + len(records)),
             )

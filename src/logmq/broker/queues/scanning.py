@@ -26,6 +26,7 @@ from logmq.records.job_headers import (
     may_have_delays,
     may_have_job_headers,
     priorities_in,
+    read_arrival,
     read_conditions,
     read_job_headers,
     trailing_priorities,
@@ -100,7 +101,7 @@ class Message(NamedTuple):
     error: str = ""
     conditions: Conditions = NO_CONDITIONS
     relative_headers: Headers = ()
-    """Its headers, if the broker has not replaced their durations with times when it stored them."""
+    """Its headers, if they have durations that count from an arrival whose time is not stored."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """The same message, with durations that count from this time and not from the producer's timestamp."""
@@ -292,4 +293,7 @@ def _message(record: BatchRecord) -> Message:
     due_ms = due_ms and min(due_ms, _DUE_MAX_MS)
     has_times = due_ms or conditions.expires_ms
     relative_headers = record.headers if has_times and counts_from_arrival(record.headers) else ()
+    if relative_headers and not due_ms and (arrived_ms := read_arrival(record.headers, record.timestamp_ms)):
+        conditions = read_conditions(record.headers, arrived_ms)
+        relative_headers = ()
     return Message(record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers)

@@ -81,3 +81,21 @@ async def test_the_same_holds_in_a_batch_that_expands_too_much_to_be_checked(rig
         await send_batch(rig, key, headers, skew_ms, bytes(100_000))
     await asyncio.sleep(50)
     assert await taken_keys(rig) == {b"in time", b"delayed"}
+
+
+@with_wrong_clocks
+@pytest.mark.parametrize("send", [send_fields, send_batch])
+@on_one_broker
+async def test_stored_headers_give_a_new_message_its_own_deadline(rig: Rig, send, skew_ms: int) -> None:
+    """A copy, which has the same timestamp, keeps the original's."""
+    await rig.create()
+    await send(rig, b"original", ((EXPIRES, b"5s"),), skew_ms)
+    (job,) = await rig.take()
+    stored = job.record
+    assert (EXPIRES, b"5s") in stored.headers
+
+    await asyncio.sleep(10)
+    await send(rig, b"copy", stored.headers, stored.timestamp_ms - rig.clock.now_ms())
+    await send(rig, b"new", stored.headers, skew_ms)
+    await rig.send(Content(b"", b"without a timestamp", stored.headers))
+    assert await taken_keys(rig) == {b"new", b"without a timestamp"}

@@ -45,9 +45,9 @@ async def test_many_delays_are_resolved_on_a_thread(
 ) -> None:
     threads = set()
 
-    def watched(headers: tuple, now_ms: int) -> tuple:
+    def watched(headers: tuple, *times_ms: int) -> tuple:
         threads.add(threading.current_thread())
-        return with_times(headers, now_ms)
+        return with_times(headers, *times_ms)
 
     with_times = due_times.with_times
     monkeypatch.setattr(due_times, "with_times", watched)

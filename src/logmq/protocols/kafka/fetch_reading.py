@@ -22,7 +22,7 @@ from logmq.protocols.kafka.fetch_request import FetchRequest
 from logmq.protocols.kafka.fetch_response import Fetched
 from logmq.protocols.kafka.gaps import has_records, without_gaps
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
-from logmq.protocols.kafka.plain import Encode, as_batches, encode_payloads, find_frame
+from logmq.protocols.kafka.plain import Encode, after_conversion, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.records import batches
 from logmq.records.batches import Compression
@@ -213,6 +213,8 @@ async def _chunk(
         elif chunk.first_offset > offset:  # batches leave no gaps, but a consumer would take this for compaction
             raise wrong_read(partition, offset, chunk.first_offset)
         else:
+            if topic.has_byte_offsets and chunk.first_offset < offset:
+                chunk = after_conversion(chunk, offset, broker.led.bounds(partition).log_start_offset)
             chunk = without_gaps(chunk, end, is_compacted=topic.settings.is_compacted)
             if has_records(chunk.data) or not offset < chunk.next_offset < end:
                 return chunk

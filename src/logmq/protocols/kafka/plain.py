@@ -18,13 +18,13 @@ from typing import NamedTuple
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.chunks import read
-from logmq.broker.consuming.records import records_in
 from logmq.errors import Damaged
 from logmq.limits import DECOMPRESSED_SIZE_MAX, INDEX_INTERVAL, READ_SIZE
-from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.model import Format, TopicPartition
 from logmq.records import frames
-from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, headers
-from logmq.records.records import batch_of, encode_values, values, varint
+from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, header_at, headers
+from logmq.records.compacting import gap
+from logmq.records.records import BatchRecord, batch_of, decode, encode_values, values, varint
 from logmq.storage.conversion import NO_TIME, stretches
 from logmq.storage.engine import Appended, Chunk
 
@@ -152,20 +152,53 @@ async def continuation(broker: BrokerCore, partition: TopicPartition, offset: in
     return chunk.first_offset
 
 
-async def continuation_after_conversion(
-    broker: BrokerCore, topic: TopicMetadata, partition: TopicPartition, offset: int
-) -> int:
+async def continuation_after_conversion(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:
     """The same for a converted topic, where a message has the offset of its first byte for Kafka clients too.
 
     A client that wanted to continue with a certain message, as Kafka Streams does, has committed its last byte.
     """
-    chunk = await read(broker, partition, offset, 1)
-    before = [one for one in records_in(topic, chunk, chunk.first_offset).records if one.offset <= offset]
-    if not before or before[-1].key is not None:
-        return offset
-    start = before[-1].offset
-    size = frames.HEADER_SIZE + len(before[-1].value or b"")
-    return start if start + size - 1 == offset else offset
+    record = _converted_record(await read(broker, partition, offset, 1), offset)
+    return record.offset if record is not None and _last_byte(record) == offset else offset
+
+
+def after_conversion(chunk: Chunk, offset: int, log_start_offset: int) -> Chunk:
+    """What to fetch from a converted topic at an offset within the first batch of a chunk.
+
+    A client may have saved the offset of a message before the conversion. It drops records below the offset that it
+    asks for, so that message is shown at its last byte again.
+    """
+    record = _converted_record(chunk, offset)
+    if record is None or record.offset == offset:
+        return chunk
+
+    last_byte = _last_byte(record)
+    if offset == last_byte and record.offset >= log_start_offset:
+        deltas = [last_byte - record.offset]
+        data = _batch_of(record.offset, deltas, encode_payloads([record.value or b""], deltas), record.timestamp_ms)
+        return Chunk(record.offset, last_byte + 1, data)
+    if last_byte + 1 == header_at(chunk.data, 0).next_offset:
+        # Given a batch with nothing new, Sarama tries the next offset, so it would get a duplicate at the last byte.
+        return Chunk(last_byte, last_byte + 1, gap(last_byte, last_byte + 1)[0])
+    return chunk
+
+
+def _converted_record(chunk: Chunk, offset: int) -> BatchRecord | None:
+    """The record in the first batch of a chunk whose frame had the byte at `offset`, if it comes from a frame."""
+    if not chunk.data:
+        return None
+    header = header_at(chunk.data, 0)
+    if header.attributes != LOG_APPEND_TIME or header.record_count > header.last_offset_delta:
+        return None
+    for record in decode(chunk.data, DECOMPRESSED_SIZE_MAX):
+        if record.key is not None or record.offset > offset:
+            break
+        if offset <= _last_byte(record) < header.next_offset:
+            return record
+    return None
+
+
+def _last_byte(record: BatchRecord) -> int:
+    return record.offset + frames.HEADER_SIZE + len(record.value or b"") - 1
 
 
 async def _last_start(broker: BrokerCore, partition: TopicPartition, begin: int, offset: int) -> int | None:

@@ -59,6 +59,15 @@ async def test_a_plain_topic_keeps_the_record_at_the_offset(client: AdminSession
     assert await read_all(client.broker.records, T0, 6) == [b"m1", b"m2"]
 
 
+async def test_so_does_a_topic_that_has_since_been_converted(client: AdminSession) -> None:
+    await client.broker.topics.create("t", format=Format.PLAIN, partition_count=1, overrides={})
+    await put(client.broker.records, T0, b"m0", b"m1", b"m2")
+    await client.broker.topics.conversions.convert("t")
+    assert await trim(client, "t", 11) == [(6, ErrorCode.none)]
+    assert await trim(client, "t", 7) == [(7, ErrorCode.none)]
+    assert await trim(client, "t", 11) == [(7, ErrorCode.none)]
+
+
 async def test_what_cannot_be_deleted_is_said_by_code(client: AdminSession) -> None:
     """Offsets beyond the end or below -1, unknown partitions, internal topics, and topics whose policy forbids it."""
     await client.make("t")

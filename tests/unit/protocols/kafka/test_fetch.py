@@ -343,6 +343,36 @@ async def test_any_offset_in_a_frame_leads_to_its_record(staged: Stage) -> None:
     assert not response.responses[0].partitions[0].records
 
 
+async def test_offsets_from_before_a_conversion_lead_to_their_records(staged: Stage) -> None:
+    """Unless those have been deleted."""
+    await staged.broker.topics.create("p", format=Format.PLAIN)
+    await put_plain(staged, b"hello", b"", b"w" * 300)
+    client = staged.session()
+    first, second, third = await records_from(client, 0)
+    await staged.broker.topics.conversions.convert("p")
+    for record in (first, second, third):
+        assert await records_from(client, record.offset) == [record]
+
+    await staged.broker.trim(TopicPartition("p", 0), 1)
+    assert first not in await records_from(client, first.offset)
+
+
+async def test_a_converted_record_is_not_repeated_for_a_client_that_reads_on(staged: Stage) -> None:
+    """After the last one, the client gets an empty batch that takes it to the end in one step."""
+    await staged.broker.topics.create("p", format=Format.PLAIN)
+    await put_plain(staged, b"", b"hello")
+    await staged.broker.topics.conversions.convert("p")
+    client = staged.session()
+    assert [one.offset for one in await records_from(client, 1)] == [0, 4]
+
+    response = await client.ask("fetch", 11, **fetch_fields("p", {0: 5}))
+    ((_, header),) = headers(bytes(response.responses[0].partitions[0].records))
+    assert (header.base_offset, header.next_offset, header.record_count) == (12, 13, 0)
+
+    await put(client, "p", batch(b"new"))
+    assert [one.offset for one in await records_from(client, 5)] == [13]
+
+
 async def test_the_middle_of_a_long_frame(staged: Stage) -> None:
     """It is found however far its start is; if that was deleted, the next record is meant."""
     await staged.broker.topics.create("p", format=Format.PLAIN)

@@ -268,7 +268,7 @@ async def _correct_byte_offsets(group: str, context: KafkaContext, turns: Turns)
             if topic.format is Format.PLAIN:
                 offset = await continuation(broker, partition, offset)
             elif topic.has_byte_offsets:
-                offset = await continuation_after_conversion(broker, topic, partition, offset)
+                offset = await continuation_after_conversion(broker, partition, offset)
             if offset != committed.offset:
                 broker.groups.of(group).offsets.correct(group, partition, committed, offset)
 

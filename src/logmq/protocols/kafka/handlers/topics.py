@@ -18,7 +18,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.plain import find_frame
+from logmq.protocols.kafka.plain import continuation_after_conversion, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns, in_turns
@@ -285,7 +285,9 @@ async def _trim(partition: TopicPartition, offset: int, context: KafkaContext) -
     end = bounds.high_watermark
     if offset != _HIGH_WATERMARK and not 0 <= offset <= end:
         raise OffsetOutOfRange(offset, bounds.log_start_offset, end)
-    if topic.format is Format.PLAIN and bounds.log_start_offset < offset < end:
+    is_plain = topic.format is Format.PLAIN
+    if (is_plain or topic.has_byte_offsets) and bounds.log_start_offset < offset < end:
+        find_start = find_frame if is_plain else continuation_after_conversion
         with suppress(Damaged, OffsetOutOfRange):  # then there is no record to keep
-            offset = min(offset, await find_frame(context.broker, partition, offset))  # it has its last byte's offset
+            offset = min(offset, await find_start(context.broker, partition, offset))  # it has its last byte's offset
     return await context.broker.trim(partition, end if offset == _HIGH_WATERMARK else offset)

@@ -7,6 +7,7 @@ import re
 from collections import defaultdict, deque
 from datetime import UTC, date, datetime
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from uuid import UUID
 
 import msgspec
 import pydantic
@@ -311,11 +312,8 @@ def test_a_constant_that_was_valid_does_not_give_way(before, after, written):
 
 
 @with_both_marks
-@pytest.mark.parametrize(("kind", "sent", "other"), [(int, 5, 6), (list[int], [5], [6])])
-def test_a_value_of_a_factory_that_a_validator_would_change_is_refused(kind, sent, other, written):
-    scaled = Annotated[kind, pydantic.AfterValidator(lambda amount: amount * 100)]
-    before = create_model("Charge", cents=(scaled, Field(default_factory=lambda: sent)))
-    after = create_model("Charge", cents=(scaled, Field(default_factory=lambda: other)))
-    stored = written(store(before()))
-    with pytest.raises(ValueError, match="cents"):
-        ValueType(after).decode(stored)
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+def test_a_factory_may_make_text_that_validation_converts(written):
+    order = create_model("Order", id=(UUID, Field(default_factory=lambda: f"{new_key():032x}")))()
+    stored, _ = ValueType(type(order)).encode(order)
+    assert ValueType(type(order)).decode(written(stored)).id == UUID(order.id)

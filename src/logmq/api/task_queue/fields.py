@@ -71,13 +71,6 @@ class Part(NamedTuple):
         default = self.default
         return self.value is default or is_exact_copy(default, self.value)
 
-    @property
-    def has_validator(self) -> bool:
-        """Whether its field has a validator function of its own."""
-        validators = self.model.__pydantic_decorators__.field_validators.values()
-        is_decorated = any({self.name, "*"}.intersection(one.info.fields) for one in validators)
-        return is_decorated or any(hasattr(one, "func") for one in self.field.metadata)
-
 
 def without_root(value: Any) -> Any:
     """A `RootModel` has the JSON of its content."""
@@ -94,15 +87,6 @@ def has_set(value: object) -> bool:
         return any(map(has_set, value))
     parts = value if isinstance(value, dict) else fields_of(value)
     return isinstance(value, Set) if parts is None else any(map(has_set, parts.values()))
-
-
-def has_fields(value: object) -> bool:
-    """Whether a value is an instance of a class with fields, or has one at any depth."""
-    if isinstance(value, Mapping):
-        return any(map(has_fields, value.values()))
-    if isinstance(value, list | tuple | deque | Set):
-        return any(map(has_fields, value))
-    return fields_of(value) is not None
 
 
 def parts_of(value: Any, tree: Any) -> Iterator[Part]:
@@ -233,8 +217,8 @@ def _is_object(kind: Any) -> bool:
         return False
     if issubclass(owner, msgspec.Struct):
         return not owner.__struct_config__.array_like
-    is_record = is_dataclass(owner) or hasattr(owner, "model_fields") or hasattr(owner, "__attrs_attrs__")
-    return is_record or issubclass(owner, Mapping)
+    has_fields = is_dataclass(owner) or hasattr(owner, "model_fields") or hasattr(owner, "__attrs_attrs__")
+    return has_fields or issubclass(owner, Mapping)
 
 
 def _members_of(kind: Any) -> tuple[Any, ...]:

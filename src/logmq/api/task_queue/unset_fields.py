@@ -19,7 +19,7 @@ import msgspec
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import json_encoder
 from logmq.api.task_queue.changes import is_exact_copy
-from logmq.api.task_queue.fields import Part, Place, by_name, has_factory, has_fields, parts_of, without_root
+from logmq.api.task_queue.fields import Part, Place, by_name, has_factory, parts_of, without_root
 from logmq.api.task_queue.marked_json import (
     Mark,
     Unset,
@@ -187,7 +187,6 @@ class _Decoding:
                 replaced |= invalid
 
         if value is not first:
-            self._refuse_changed(value)
             _copy_fields_set(first, value)
         if self._given:
             self._unset_given(value)
@@ -260,16 +259,6 @@ class _Decoding:
             for key, part in tree.items():
                 inner = place.at(key)
                 yield from self._differing(part, fields.get(key, fields.get(inner.alias, _MISSING)), inner)
-
-    def _refuse_changed(self, value: object) -> None:
-        """Raises: ValueError: validation has changed what a factory made. A model may gain and lose fields."""
-        differing = self._differing_in(value) & self._given
-        for unset, part in _marked_parts(self._tree, value):
-            if unset not in differing or has_fields(part.value):
-                continue
-            is_unchecked = unset.mark is Mark.DEFAULT and has_factory(part.field)
-            if unset.mark is Mark.INEXACT or (is_unchecked and part.has_validator):
-                raise ValueError(f"validation would change the stored default of {part.name}")
 
     def _unset_given(self, value: object) -> None:
         for unset, part in _marked_parts(self._tree, value):

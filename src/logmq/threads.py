@@ -26,6 +26,14 @@ def gevent_monkey() -> Any:
     return monkey if monkey is not None and monkey.is_module_patched("threading") else None
 
 
+def is_gevent_hub() -> bool:
+    """Whether this runs in gevent's event loop, which cannot wait. Signal handlers often do."""
+    if gevent_monkey() is None:
+        return False
+    gevent = sys.modules["gevent"]
+    return gevent.getcurrent() is gevent.get_hub()
+
+
 def unpatched(name: str) -> Any:
     """A function of the module `_thread` that works on real threads, also under gevent."""
     monkey = gevent_monkey()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -105,6 +107,37 @@ def test_a_signal_handler_does_not_stop_the_broker_during_the_flush(tmp_path):
             broker.start()
     with broker:
         assert values(broker, "events") == [b"buffered"]
+
+
+CLOSING_IN_THE_HUB = """
+from gevent import get_hub, monkey
+monkey.patch_all()
+import sys, logmq
+
+client = logmq.Client(sys.argv[1])
+client.topic(sys.argv[2]).buffered().send(b"buffered")
+flush = monkey.get_original("_thread", "allocate_lock")()
+flush.acquire()
+client._runner().call_soon(flush.acquire)
+
+def handler():
+    try:
+        client.close()
+        print("returned")
+    finally:
+        flush.release()
+
+get_hub().loop.run_callback(handler)
+client.close()
+"""
+
+
+def test_a_signal_handler_under_gevent_does_not_wait_for_the_flush(broker, name):
+    """It runs in the hub, and not in the greenlet that is closing the client."""
+    command = [sys.executable, "-c", CLOSING_IN_THE_HUB, broker.address, name]
+    assert subprocess.check_output(command, text=True) == "returned\n"
+    with logmq.Client(broker.address) as client:
+        assert values(client, name) == [b"buffered"]
 
 
 def test_closing_does_not_wait_again_after_ctrl_c(broker, name):

@@ -27,7 +27,7 @@ from logmq.client.errors import ClientClosed, OutcomeUnknown
 from logmq.clock import monotonic
 from logmq.log_relay import relayed_logging
 from logmq.loops import new_loop
-from logmq.threads import gevent_monkey, refuse_eventlet, unpatched
+from logmq.threads import gevent_monkey, is_gevent_hub, refuse_eventlet, unpatched
 
 T = TypeVar("T")
 
@@ -191,6 +191,8 @@ class SessionThread:
         if os.getpid() != self._process:
             return
         waits_for_flush = flush and self.can_wait
+        if waits_for_flush and self._is_closing and is_gevent_hub():
+            return
         if waits_for_flush and not self._is_closing:
             self.session.wait_for_direct_send()
 

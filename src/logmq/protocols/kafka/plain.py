@@ -24,7 +24,7 @@ from logmq.model import Format, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, header_at, headers
 from logmq.records.compacting import gap
-from logmq.records.records import BatchRecord, batch_of, decode, encode_values, values, varint
+from logmq.records.records import BatchRecord, batch_of, decode_record, encode_values, record_positions, values, varint
 from logmq.storage.conversion import NO_TIME, stretches
 from logmq.storage.engine import Appended, Chunk
 
@@ -189,12 +189,14 @@ def _converted_record(chunk: Chunk, offset: int) -> BatchRecord | None:
     header = header_at(chunk.data, 0)
     if header.attributes != LOG_APPEND_TIME or header.record_count > header.last_offset_delta:
         return None
-    for record in decode(chunk.data, DECOMPRESSED_SIZE_MAX):
-        if record.key is not None or record.offset > offset:
-            break
-        if offset <= _last_byte(record) < header.next_offset:
-            return record
-    return None
+
+    body = chunk.data[HEADER_SIZE : header.size]
+    positions = record_positions(body, header.record_count)[:-1]
+    count = bisect_right(positions, offset, key=lambda position: decode_record(body, position, header)[0].offset)
+    if not count:
+        return None
+    record, _ = decode_record(body, positions[count - 1], header)
+    return record if record.key is None and offset <= _last_byte(record) < header.next_offset else None
 
 
 def _last_byte(record: BatchRecord) -> int:

@@ -57,6 +57,8 @@ async def test_a_plain_topic_keeps_the_record_at_the_offset(client: AdminSession
     await put(client.broker.records, T0, b"m0", b"m1", b"m2")
     assert await trim(client, "t", 11) == [(6, ErrorCode.none)]
     assert await read_all(client.broker.records, T0, 6) == [b"m1", b"m2"]
+    assert await trim(client, "t", 7) == [(7, ErrorCode.none)]  # the offset that other protocols show, plus one
+    assert await read_all(client.broker.records, T0, 7) == [b"m2"]
 
 
 async def test_so_does_a_topic_that_has_since_been_converted(client: AdminSession) -> None:

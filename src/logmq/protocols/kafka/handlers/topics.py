@@ -289,5 +289,7 @@ async def _trim(partition: TopicPartition, offset: int, context: KafkaContext) -
     if (is_plain or topic.has_byte_offsets) and bounds.log_start_offset < offset < end:
         find_start = find_frame if is_plain else continuation_after_conversion
         with suppress(Damaged, OffsetOutOfRange):  # then there is no record to keep
-            offset = min(offset, await find_start(context.broker, partition, offset))  # it has its last byte's offset
+            start = await find_start(context.broker, partition, offset)  # it has its last byte's offset
+            if start + 1 < offset:  # the second byte means "after this record", as in `plain.continuation`
+                offset = start
     return await context.broker.trim(partition, end if offset == _HIGH_WATERMARK else offset)

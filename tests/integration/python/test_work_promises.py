@@ -111,6 +111,7 @@ def test_a_worker_carries_on_when_its_stuck_threads_come_back(broker: Broker, na
         else:
             stuck.append(job.id)
             dependency_is_back.wait(WAIT_S)
+            raise ConnectionError  # on a busy machine, the outage may end before this attempt's time limit
 
     dependency_is_back, done, stuck = threading.Event(), set(), []
     topic, queue = filled(broker, name, *[b"x"] * 100, backoff=0, max_attempts=100)

@@ -16,7 +16,7 @@ logmq-job-exclusive       a key. The jobs of its task that have this key run one
 
 The broker adds this to a job that is due at once and expires after a duration, if the producer has set its timestamp:
 
-logmq-job-arrived    the broker's time and the record's timestamp, in milliseconds and separated by a comma. It applies
+logmq-job-arrived    the duration's start and the record's timestamp, in milliseconds, with a comma between. It applies
                      only to a record with that timestamp: a copy keeps its deadline, and a new message gets its own
 """
 
@@ -58,6 +58,8 @@ _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
 _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
+_HEADER_OVERHEAD_SIZE = 32
+"""Enough for the lengths in a header, and for the rest of what a batch adds to a record."""
 _DUE_MIN_MS = 10**11
 """March 1973. A smaller number is almost certainly in seconds."""
 _DUE_MAX_MS = 253_402_300_799_999
@@ -212,13 +214,17 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
 
 
-def with_times(headers: Headers, now_ms: int, timestamp_ms: int | None) -> Headers:
-    """As `with_due_time`, and add the time of arrival if a duration would count from the producer's timestamp."""
-    headers = with_due_time(headers, now_ms)
-    if timestamp_ms is None or not counts_from_arrival(headers) or read_arrival(headers, timestamp_ms) is not None:
+def with_arrival(headers: Headers, arrived_ms: int, timestamp_ms: int, size_max: int) -> Headers:
+    """Add the time of arrival to a result of `with_due_time`. Returns the same object if it needs none.
+
+    The same holds if the headers could then exceed `size_max` bytes, since nobody could copy such a record.
+    """
+    if not counts_from_arrival(headers) or read_arrival(headers, timestamp_ms) is not None:
         return headers
     others = [(name, value) for name, value in headers if name != ARRIVED]
-    return (*others, (ARRIVED, b"%d,%d" % (now_ms, timestamp_ms)))
+    added = (*others, (ARRIVED, b"%d,%d" % (arrived_ms, timestamp_ms)))
+    size = sum([len(name.encode()) + len(value or b"") + _HEADER_OVERHEAD_SIZE for name, value in added])
+    return added if size <= size_max else headers
 
 
 def _parse_key(name: str, value: bytes | None) -> bytes:

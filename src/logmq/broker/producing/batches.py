@@ -85,7 +85,7 @@ def append_of(
         append = _as_frames(topic, partition, bytes(data), found, allowance)
         return EncodedBatches(append, NO_APPEND_TIME, len(append.starts))
     data, found = with_joined_parts(data, found, topic.settings.message_size_max_bytes, allowance)
-    data, found = with_due_times(data, found, now_ms, allowance, has_queues=has_queues)
+    data, found = with_due_times(topic, data, found, now_ms, allowance, has_queues=has_queues)
     starts = []
     offsets = []
     offset = 0

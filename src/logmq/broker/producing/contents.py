@@ -12,14 +12,21 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from logmq.broker.producing.rules import RecordRefused, check_keyed, check_size, check_times, check_value_only
+from logmq.broker.producing.rules import (
+    RecordRefused,
+    check_keyed,
+    check_size,
+    check_times,
+    check_value_only,
+    room_for_headers,
+)
 from logmq.broker.producing.runs import runs
 from logmq.errors import LogMQError
 from logmq.limits import HTTP_BATCH_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import LOG_APPEND_TIME
-from logmq.records.job_headers import with_times
+from logmq.records.job_headers import with_arrival, with_due_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append
 
@@ -69,7 +76,7 @@ def append_of(topic: TopicMetadata, partition: TopicPartition, contents: Sequenc
 
 
 def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> list[Content]:
-    """The records, with the broker's time in the job headers that need it. Raises: RecordRefused."""
+    """The records, with due times and times of arrival in their job headers. Raises: RecordRefused."""
     checked = list(contents)
     is_plain = topic.format is Format.PLAIN
     needs_key = topic.settings.is_compacted
@@ -83,13 +90,19 @@ def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> 
                 check_value_only(topic, content, dated=content.timestamp_ms is not None)
             elif keeps_times and content.timestamp_ms is not None:
                 check_times(topic, content.timestamp_ms, content.timestamp_ms, now_ms)
-            if content.headers:
-                headers = with_times(content.headers, now_ms, content.timestamp_ms)
-                if headers is not content.headers:
-                    checked[number] = replace(content, headers=headers)
+            if content.headers and (headers := _headers_of(topic, content, now_ms)) is not content.headers:
+                checked[number] = replace(content, headers=headers)
         except LogMQError as error:
             raise RecordRefused(error, number) from error
     return checked
+
+
+def _headers_of(topic: TopicMetadata, content: Content, now_ms: int) -> Headers:
+    """A timestamp is optional here, so it is a date that the sender has chosen, as in an import, and not its clock."""
+    headers = with_due_time(content.headers, now_ms)
+    if (timestamp_ms := content.timestamp_ms) is None:
+        return headers
+    return with_arrival(headers, timestamp_ms, timestamp_ms, room_for_headers(topic, content))
 
 
 def _encode(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> tuple[bytes, int]:

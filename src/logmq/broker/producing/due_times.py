@@ -10,17 +10,18 @@ from __future__ import annotations
 from itertools import islice
 
 from logmq.broker.producing.allowance import Allowance
+from logmq.broker.producing.rules import room_for_headers
 from logmq.limits import (
     DECOMPRESSED_SIZE_MAX,
     JOB_HEADERS_BATCH_SIZE,
     JOB_HEADERS_COMPRESSED_SIZE,
     JOB_HEADERS_EXPANSION_MAX,
 )
-from logmq.model import Octets
+from logmq.model import Octets, TopicMetadata
 from logmq.records import batches
 from logmq.records.batches import BatchHeader, Compression
 from logmq.records.compression import ExpandsTooMuch, compress
-from logmq.records.job_headers import Headers, may_have_job_headers, with_times
+from logmq.records.job_headers import Headers, may_have_job_headers, with_arrival, with_due_time
 from logmq.records.records import BatchRecord, check_count, decode_body, encode_fields
 
 _END_SIZE = 4096
@@ -30,7 +31,13 @@ _STEP_COUNT = 1_000
 
 
 def with_due_times(
-    data: Octets, found: list[tuple[int, BatchHeader]], now_ms: int, allowance: Allowance, *, has_queues: bool
+    topic: TopicMetadata,
+    data: Octets,
+    found: list[tuple[int, BatchHeader]],
+    now_ms: int,
+    allowance: Allowance,
+    *,
+    has_queues: bool,
 ) -> tuple[Octets, list[tuple[int, BatchHeader]]]:
     """The batches with due times and times of arrival, and their positions and headers.
 
@@ -43,7 +50,7 @@ def with_due_times(
         if body is None:
             continue
         allowance.count_rewritten(header.record_count)
-        if (resolved := _resolved(header, body, now_ms)) is not None:
+        if (resolved := _resolved(topic, header, body, now_ms)) is not None:
             changed[position] = resolved
     return batches.replaced(data, found, changed) if changed else (data, found)
 
@@ -65,11 +72,12 @@ def _body_with_job_headers(header: BatchHeader, batch: Octets, allowance: Allowa
     return body if may_have_job_headers(body) else None
 
 
-def _resolved(header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
+def _resolved(topic: TopicMetadata, header: BatchHeader, body: bytes, now_ms: int) -> bytes | None:
     """The batch with due times and times of arrival; None if it needs neither."""
 
     def headers_of(record: BatchRecord) -> Headers:
-        return with_times(record.headers, now_ms, record.timestamp_ms)
+        headers = with_due_time(record.headers, now_ms)
+        return with_arrival(headers, now_ms, record.timestamp_ms, room_for_headers(topic, record))
 
     if all(headers_of(record) is record.headers for record in decode_body(header, body)):
         return None

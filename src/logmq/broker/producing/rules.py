@@ -58,6 +58,11 @@ def check_size(topic: TopicMetadata, size: int) -> None:
         raise MessageTooLarge(size, limit)
 
 
+def room_for_headers(topic: TopicMetadata, record: Fields) -> int:
+    """The bytes of `max.message.bytes` that a record's key and value leave."""
+    return topic.settings.message_size_max_bytes - len(record.key or b"") - len(record.value or b"")
+
+
 def check_keyed(topic: TopicMetadata, keyed: bool) -> None:
     """`keyed` says whether all records have a key. Raises: KeyMissing."""
     if not keyed and topic.settings.is_compacted:

@@ -293,7 +293,8 @@ def _message(record: BatchRecord) -> Message:
     due_ms = due_ms and min(due_ms, _DUE_MAX_MS)
     has_times = due_ms or conditions.expires_ms
     relative_headers = record.headers if has_times and counts_from_arrival(record.headers) else ()
-    if relative_headers and not due_ms and (arrived_ms := read_arrival(record.headers, record.timestamp_ms)):
+    arrived_ms = read_arrival(relative_headers, record.timestamp_ms) if relative_headers and not due_ms else None
+    if arrived_ms is not None:
         conditions = read_conditions(record.headers, arrived_ms)
         relative_headers = ()
     return Message(record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers)

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from tests.unit.broker.queues.rig import TOPIC, Rig, on_both_engines_slowly, on_one_broker
 
+from logmq.broker.consuming.records import size_of
 from logmq.broker.producing import batches
 from logmq.broker.producing.contents import Content
 from logmq.model import TopicPartition
@@ -24,13 +25,11 @@ JOBS = {
 }
 
 
-async def send_fields(rig: Rig, key: bytes, headers: Headers, skew_ms: int) -> None:
-    await rig.send(Content(b"", key, headers, timestamp_ms=rig.clock.now_ms() + skew_ms))
-
-
-async def send_batch(rig: Rig, key: bytes, headers: Headers, skew_ms: int, value: bytes = b"") -> None:
+async def send_batch(
+    rig: Rig, key: bytes, headers: Headers, skew_ms: int, value: bytes = b"", codec: Compression = Compression.ZSTD
+) -> None:
     now_ms = rig.clock.now_ms()
-    data = encode([BatchRecord(0, now_ms + skew_ms, key, value, headers)], Compression.ZSTD)
+    data = encode([BatchRecord(0, now_ms + skew_ms, key, value, headers)], codec)
     encoded = batches.append_of(await rig.broker.topics.find(TOPIC), TopicPartition(TOPIC, 0), data, now_ms)
     all_stored(await rig.broker.records.append([encoded.append]))
 
@@ -40,13 +39,12 @@ async def taken_keys(rig: Rig) -> set[bytes | None]:
 
 
 @with_wrong_clocks
-@pytest.mark.parametrize("send", [send_fields, send_batch])
 @on_both_engines_slowly
-async def test_delays_and_expiry_count_from_the_arrival(rig: Rig, send, skew_ms: int) -> None:
+async def test_delays_and_expiry_count_from_the_arrival(rig: Rig, skew_ms: int) -> None:
     """Even if the queue first sees the jobs much later, after a restart or a failover."""
     await rig.create()
     for key, headers in JOBS.items():
-        await send(rig, key, headers, skew_ms)
+        await send_batch(rig, key, headers, skew_ms)
     await rig.take(group="other")
     await rig.restart(crash=True)
     await asyncio.sleep(50)
@@ -84,18 +82,41 @@ async def test_the_same_holds_in_a_batch_that_expands_too_much_to_be_checked(rig
 
 
 @with_wrong_clocks
-@pytest.mark.parametrize("send", [send_fields, send_batch])
 @on_one_broker
-async def test_stored_headers_give_a_new_message_its_own_deadline(rig: Rig, send, skew_ms: int) -> None:
+async def test_stored_headers_give_a_new_message_its_own_deadline(rig: Rig, skew_ms: int) -> None:
     """A copy, which has the same timestamp, keeps the original's."""
     await rig.create()
-    await send(rig, b"original", ((EXPIRES, b"5s"),), skew_ms)
+    await send_batch(rig, b"original", ((EXPIRES, b"5s"),), skew_ms)
     (job,) = await rig.take()
     stored = job.record
     assert (EXPIRES, b"5s") in stored.headers
 
     await asyncio.sleep(10)
-    await send(rig, b"copy", stored.headers, stored.timestamp_ms - rig.clock.now_ms())
-    await send(rig, b"new", stored.headers, skew_ms)
+    await send_batch(rig, b"copy", stored.headers, stored.timestamp_ms - rig.clock.now_ms())
+    await send_batch(rig, b"new", stored.headers, skew_ms)
     await rig.send(Content(b"", b"without a timestamp", stored.headers))
     assert await taken_keys(rig) == {b"new", b"without a timestamp"}
+
+
+@on_one_broker
+async def test_an_imported_job_keeps_the_deadline_of_its_date(rig: Rig) -> None:
+    """Outside Kafka's protocol, a record has a timestamp only if its sender has chosen one."""
+    await rig.create()
+    await rig.take()
+    await asyncio.sleep(2)
+    for key in (b"late", b"in time"):
+        await rig.send(Content(b"", key, JOBS[key], timestamp_ms=rig.clock.now_ms() - 50_000))
+    assert await taken_keys(rig) == {b"in time"}
+
+
+@on_one_broker
+async def test_a_record_at_the_size_limit_does_not_grow(rig: Rig) -> None:
+    await rig.create()
+    limit = (await rig.broker.topics.find(TOPIC)).settings.message_size_max_bytes
+    headers = JOBS[b"late"]
+    value = bytes(limit - 40)
+    await send_batch(rig, b"k", headers, 0, value, Compression.NONE)
+    await rig.send(Content(value, b"k", headers, timestamp_ms=rig.clock.now_ms()))
+    for _ in range(2):
+        (job,) = await rig.take(1)
+        assert size_of(job.record) <= limit

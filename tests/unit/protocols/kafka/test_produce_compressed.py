@@ -45,12 +45,12 @@ async def test_many_delays_are_resolved_on_a_thread(
 ) -> None:
     threads = set()
 
-    def watched(headers: tuple, *times_ms: int) -> tuple:
+    def watched(headers: tuple, now_ms: int) -> tuple:
         threads.add(threading.current_thread())
-        return with_times(headers, *times_ms)
+        return with_due_time(headers, now_ms)
 
-    with_times = due_times.with_times
-    monkeypatch.setattr(due_times, "with_times", watched)
+    with_due_time = due_times.with_due_time
+    monkeypatch.setattr(due_times, "with_due_time", watched)
     if exists:
         await staged.broker.topics.create("t", format=Format.BATCH)
     records = [BatchRecord(number, NOW_MS, None, b"%d" % number, ((DELAY, b"1s"),)) for number in range(5_001)]

@@ -250,12 +250,16 @@ class LocalStore:
 
     def _find(self, partition: TopicPartition) -> PartitionLog:
         log = self._logs.get(partition)
-        if log is None:
-            if TopicPartition(partition.topic, 0) not in self._logs:
-                raise UnknownTopic(partition.topic)
-            count = sum([other.topic == partition.topic for other in list(self._logs)])
-            raise UnknownPartition(partition.topic, partition.index, count)
-        return log
+        if log is not None:
+            return log
+        if TopicPartition(partition.topic, 0) not in self._logs:
+            raise UnknownTopic(partition.topic)
+
+        logs = self._logs.copy()  # another thread may be creating or dropping the topic
+        if partition in logs:
+            return logs[partition]
+        count = sum([other.topic == partition.topic for other in logs])
+        raise UnknownPartition(partition.topic, partition.index, count) if count else UnknownTopic(partition.topic)
 
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False

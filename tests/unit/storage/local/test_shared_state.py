@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -12,9 +12,13 @@ from random import Random
 import pytest
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.machine import LIMITS, Machine
+from tests.support.brokers import core_in
+from tests.support.clocks import MovedClock
 from tests.support.interruptions import interrupted
 
-from logmq.model import TopicPartition
+from logmq.config import Config
+from logmq.errors import UnknownTopic
+from logmq.model import Format, TopicPartition
 from logmq.storage.local.files import Directory
 from logmq.storage.local.index import Index
 from logmq.storage.local.journal import Journal, create_journal_file
@@ -54,6 +58,19 @@ def test_another_reader_does_not_move_a_read() -> None:
     for _ in each_moment(Index.find, partial(log.read, 6_600, 1, may_wait=True)):
         log.segments[0].index.hint = 0
         assert log.read(1_100, 1, may_wait=True).first_offset == 1_100
+
+
+async def test_a_topic_that_is_being_created_is_found_or_unknown(tmp_path: Path) -> None:
+    """It is never said to lack the partition that it has."""
+    async with core_in(tmp_path, Config(), MovedClock(1_800_000_000_000)) as core:
+        await core.broker.topics.create(A.topic, format=Format.PLAIN)
+        logs = core.store._logs
+        log = logs[A]
+        for _ in each_moment(core.store._find, partial(logs.update, {A: log})):
+            del logs[A]
+            with suppress(UnknownTopic):
+                assert core.store._find(A) is log
+            logs[A] = log
 
 
 def test_a_new_boundary_does_not_make_a_search_by_time_skip_records() -> None:

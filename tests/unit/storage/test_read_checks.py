@@ -11,13 +11,13 @@ from tests.contract.stores import Bench, ClusterBackend, SimulatedBackend, make_
 from tests.contract.transactions import marker, part
 from tests.simulation.cluster.world import LinkObjects
 from tests.support.wrong_reads import Mistake, misreading, shows_nothing, skips_one, skips_to_the_end
-from tests.unit.storage.local.compaction.compacted_log import Writer, compact, compacted_bench, records_in
+from tests.unit.storage.local.compaction.compacted_log import Writer, batch_of, compact, compacted_bench, records_in
 
 from logmq.broker.tables.table import read_rows
 from logmq.errors import OffsetOutOfRange, Unavailable
 from logmq.model import Format
 from logmq.problems import ProblemKind
-from logmq.records.batches import header_at
+from logmq.records.batches import Compression, header_at
 from logmq.records.compacting import gap
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.compaction.outdated import Outdated
@@ -45,7 +45,7 @@ def plant_wrong_search(patch: pytest.MonkeyPatch, kind: type[Index | LaneLog], d
 @pytest.mark.parametrize("distance", [1, 3])
 @pytest.mark.parametrize(("engine", "index"), [("simulated", Index), ("cluster", LaneLog)])
 async def test_an_engine_refuses_a_wrong_answer_of_its_index(
-    engine: str, index: type[Index | LaneLog], distance: int, bench: Bench, tmp_path: Path
+    engine: str, index: type[Index | LaneLog], distance: int, bench: Bench, tmp_path: Path, caplog
 ) -> None:
     async with make_backend(engine, tmp_path).open(bench) as store:
         for payload in PAYLOADS:
@@ -56,6 +56,7 @@ async def test_an_engine_refuses_a_wrong_answer_of_its_index(
                 await store.read(T0, SECOND, 1)
             with pytest.raises(Unavailable):
                 store.read_nowait(T0, SECOND, 1)
+        assert caplog.text.count("report this bug") == 2
         assert await read_all(store, T0) == PAYLOADS
 
 
@@ -97,6 +98,30 @@ async def test_conversions_and_tables_leave_out_no_frame(
             with pytest.raises(Unavailable):
                 await copy_logs(store, [copy])
         assert store.bounds(copy.partition).high_watermark == 0
+
+
+async def test_a_read_that_meets_a_compaction_is_not_reported_as_a_bug(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It searches the old index file, takes its entries from the new one, and is then repeated."""
+    bench = compacted_bench(segment_bytes=200_000)
+    loop = asyncio.get_running_loop()
+    find = Index.find
+
+    def find_and_compact(index: Index, offset: int) -> int:
+        monkeypatch.undo()
+        number = find(index, offset)
+        asyncio.run_coroutine_threadsafe(compact(store, bench), loop).result()
+        return number
+
+    async with SimulatedBackend(1).open(bench) as store:
+        for number in range(25):
+            key = b"odd" if number % 2 else b"%d" % number
+            await store.append([batch_of([(key, bytes(20_000))], bench.clock.ms, Compression.NONE)])
+        monkeypatch.setattr(Index, "find", find_and_compact)
+        chunk = await store.read(T0, 3, 1)
+        assert chunk.first_offset <= 3 < chunk.next_offset
+    assert "report this bug" not in caplog.text
 
 
 async def test_compaction_reports_no_problem_if_its_segments_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:

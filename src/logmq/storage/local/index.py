@@ -45,6 +45,13 @@ class IndexDamaged(LogMQError):
     """An index file does not hold what was written to it; it must be rebuilt from the log."""
 
 
+class WrongEntry(Exception):
+    """A search has led to the wrong entry. That is a bug, unless the index file was replaced during the read.
+
+    The arguments are the offset that was sought, and that of the entry.
+    """
+
+
 class IndexEntry(NamedTuple):
     """One boundary; `crc` covers the log bytes from the entry before it to `position`."""
 

@@ -23,7 +23,7 @@ from logmq.model import Bounds, Format, Octets
 from logmq.records.codec import CODECS
 from logmq.storage.engine import Append, Chunk, LogSpec
 from logmq.storage.local.files import File, Files
-from logmq.storage.local.index import IndexDamaged, IndexEntry, encode_header
+from logmq.storage.local.index import IndexDamaged, IndexEntry, WrongEntry, encode_header
 from logmq.storage.local.opened import OpenFiles
 from logmq.storage.local.recent import RecentCommits
 from logmq.storage.local.refusal import NO_SPACE
@@ -31,7 +31,6 @@ from logmq.storage.local.replacements import Replacements
 from logmq.storage.local.segment import Segment
 from logmq.storage.local.tail import LogEnd, Tail
 from logmq.storage.producers import Producers
-from logmq.storage.read_checks import wrong_read
 from logmq.storage.transactions import LogTransactions
 
 _BATCH = Format.BATCH
@@ -339,7 +338,7 @@ class PartitionLog:
     def read(self, offset: int, size_max: int, *, may_wait: bool) -> Chunk | None:
         """Read committed records, see `Records.read`. Returns None if it would have to wait for the disk but must not.
 
-        Raises: OffsetOutOfRange, Damaged, IndexDamaged, Unavailable, OSError.
+        Raises: OffsetOutOfRange, Damaged, IndexDamaged, WrongEntry, OSError.
         """
         committed = self.committed
         segments = self.segments
@@ -357,7 +356,7 @@ class PartitionLog:
             boundaries = _up_to(boundaries, committed, self.last_append_ms)
         first = boundaries[0]
         if first.offset > offset or (len(boundaries) > 1 and boundaries[1].offset <= offset):
-            raise wrong_read(self.spec.partition, offset, first.offset)
+            raise WrongEntry(offset, first.offset)
         if len(boundaries) < 2:
             raise self._unreachable(offset, first, segment)
         size = boundaries[-1].position - first.position

@@ -44,7 +44,7 @@ from logmq.storage.local.commit import Commits
 from logmq.storage.local.committer import Committer, Item, fail
 from logmq.storage.local.compaction import gaps
 from logmq.storage.local.files import Files
-from logmq.storage.local.index import IndexDamaged
+from logmq.storage.local.index import IndexDamaged, WrongEntry
 from logmq.storage.local.log import LogState, PartitionLog, create_segment
 from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.meta import SqliteMeta
@@ -53,6 +53,7 @@ from logmq.storage.local.recent import RecentCommits
 from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
+from logmq.storage.read_checks import wrong_read
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters, Watcher, set_outcome
 from logmq.threads import ThreadPool
@@ -274,6 +275,8 @@ class LocalStore:
                 )
             except (IndexDamaged, OSError):
                 return None  # `read` handles it
+            except WrongEntry as wrong:
+                raise wrong_read(partition, *wrong.args) from None
         if chunk is not None:
             self.metrics.reads += 1
             self.metrics.read_bytes += len(chunk.data)
@@ -281,9 +284,12 @@ class LocalStore:
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
         """See `Records.read`."""
-        chunk = await self._read_in_thread(
-            partition, lambda log: gaps.read(log, offset, size_max, may_wait=True, uncommitted=uncommitted)
-        )
+        try:
+            chunk = await self._read_in_thread(
+                partition, lambda log: gaps.read(log, offset, size_max, may_wait=True, uncommitted=uncommitted)
+            )
+        except WrongEntry as wrong:
+            raise wrong_read(partition, *wrong.args) from None
         assert chunk is not None
         self.metrics.reads += 1
         self.metrics.cold_reads += 1

@@ -1,4 +1,4 @@
-"""Time as the broker sees it, behind an interface so that tests move it instead of sleeping.
+"""Time as brokers and clients see it, behind an interface so that tests move it instead of sleeping.
 
 The date may be set while the broker runs: machines without a battery for their clock start with an old one.
 """
@@ -31,22 +31,13 @@ def _monotonic_clock() -> Callable[[], float]:
     return partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
 
 
-monotonic = _monotonic_clock()
-"""Seconds since the machine was started, without the time that it was asleep."""
-
-
-class SystemClock:
-    """The machine's clock, even while the tests of a program use freezegun or time-machine."""
-
-    def now_ms(self) -> int:
-        """Wall-clock time in milliseconds since the epoch."""
-        if not hasattr(time, "clock_gettime_ns"):  # Windows
-            return time.time_ns() // 1_000_000
-        if "time_machine" in sys.modules:  # it replaces every function of Python that reads the date
-            return _date_from_libc()() // 1_000_000
-        return time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000
-
-    monotonic = staticmethod(monotonic)  # without a call in between, as every request reads it
+def _date_ms() -> int:
+    """The milliseconds since the epoch."""
+    if not hasattr(time, "clock_gettime_ns"):  # Windows
+        return time.time_ns() // 1_000_000
+    if "time_machine" in sys.modules:  # it replaces every function of Python that reads the date
+        return _date_from_libc()() // 1_000_000
+    return time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000
 
 
 @cache
@@ -64,7 +55,25 @@ def _date_from_libc() -> Callable[[], int]:
     return now_ns
 
 
+class SystemClock:
+    """The machine's clock, even while the tests of a program use freezegun or time-machine.
+
+    Its two functions are attributes, which `sources.simulated` replaces. So the broker, which reads the clock for every
+    request, pays for no call in between.
+    """
+
+    def __init__(self) -> None:
+        self.now_ms: Callable[[], int] = _date_ms
+        self.monotonic = _monotonic_clock()
+
+
 SYSTEM_CLOCK = SystemClock()
+
+
+def monotonic() -> float:
+    """Seconds since the machine was started, without the time that it was asleep."""
+    return SYSTEM_CLOCK.monotonic()
+
 
 DATE_CHANGE_MIN_MS = 10_000
 """Smaller corrections of the date are ignored: they come often, and matter to no retention."""

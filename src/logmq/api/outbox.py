@@ -13,7 +13,6 @@ works with every database, driver and connection pooler. Each step is a single s
 from __future__ import annotations
 
 import asyncio
-import random
 import threading
 from abc import ABC, abstractmethod
 from collections import defaultdict
@@ -37,6 +36,7 @@ from logmq.clock import monotonic
 from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.records.job_headers import DEDUP_ID, has_conditions
+from logmq.sources import RANDOM
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
@@ -75,7 +75,6 @@ _FLUSH_S = 15.0
 _FLUSH_CHECK_S = 0.002
 _BLOCKED_S = 5.0
 """A statement that takes longer is reported."""
-_random = random.SystemRandom()  # the program may have seeded the shared generator
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -277,7 +276,7 @@ class Relay(ABC):
             return False
 
         ids = list(claims)
-        until_ms = now_ms + OUTBOX_CLAIM_MS - _random.randrange(_CLAIM_SPREAD_MS)
+        until_ms = now_ms + OUTBOX_CLAIM_MS - RANDOM.randrange(_CLAIM_SPREAD_MS)
         claimed_count = self._execute(self._table.claim, ids, max(claims.values()), now_ms, until_ms)
         if claimed_count < len(ids):
             if claimed_count:  # another relay has got the others, whose jobs may have to go first

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import json
 import re
-import secrets
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec import Struct
+
+from logmq.sources import random_bytes
 
 if TYPE_CHECKING:  # the command line does not load the code for batches
     from logmq.records.records import BatchRecord
@@ -54,7 +55,7 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
 
 def new_uuid(now_ms: int) -> str:
     """A UUID of version 7 (RFC 9562): the time, by which a broker finds the job quickly, and 74 random bits."""
-    random = secrets.token_hex(10)
+    random = random_bytes(10).hex()
     time = f"{now_ms:012x}"
     variant = "89ab"[int(random[3], 16) % 4]
     return f"{time[:8]}-{time[8:]}-7{random[:3]}-{variant}{random[4:7]}-{random[8:]}"

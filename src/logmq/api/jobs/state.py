@@ -12,7 +12,6 @@ stream.py), or the program's own thread or task (direct.py).
 from __future__ import annotations
 
 import itertools
-import random
 from collections import deque
 from collections.abc import Callable, Sequence
 from math import ceil, inf
@@ -28,6 +27,7 @@ from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, MessageTooL
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_RESULT_SIZE_MAX, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
 from logmq.log_relay import logger
 from logmq.records import batches
+from logmq.sources import RANDOM
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import END_OF_STREAM, JobsRequest, JobsResponse, TimeLimit
 from logmq.wire.job_records import identity_in
@@ -144,7 +144,7 @@ class Hold(Struct, eq=False):
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
         if outcome is Outcome.RETRY and (policy := self.policy) is not None:
-            retry = retry_after(self.attempt, policy, delay_ms, random.random())
+            retry = retry_after(self.attempt, policy, delay_ms, RANDOM.random())
             if retry is None:
                 outcome = Outcome.REJECT
                 delay_ms = None

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
-from uuid import uuid4
 
 from logmq.api.kafka.cluster import GROUP, ClusterClient, CoordinatorClient
 from logmq.api.kafka.link import Links, process_name
@@ -18,6 +17,7 @@ from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Cod
 from logmq.api.kafka.retry import jittered
 from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
+from logmq.sources import uuid4
 
 _JOINING = 0
 _LEAVING = -1

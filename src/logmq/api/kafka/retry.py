@@ -6,7 +6,6 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from math import inf
-from random import SystemRandom
 from typing import TypeVar
 
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable
@@ -14,6 +13,7 @@ from logmq.client.tls import TlsFileUnusable
 from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.log_relay import logger
 from logmq.pacing import Backoff
+from logmq.sources import RANDOM
 
 T = TypeVar("T")
 
@@ -27,13 +27,11 @@ ATTEMPT_MIN_S = 0.5
 """How long a request may wait for its answer even if the deadline passes meanwhile."""
 _QUIET_S = 2.0
 """Failures that end sooner, as with most restarts and leader changes, are not logged."""
-_RANDOM = SystemRandom()
-"""Not the module's generator, which the program may have seeded."""
 
 
 def jittered(seconds: float, spread: float = 0.25) -> float:
     """An interval that is shorter by up to this fraction, so that clients that started together do not stay in step."""
-    return seconds * (1 - spread * _RANDOM.random())
+    return seconds * (1 - spread * RANDOM.random())
 
 
 def is_transient(error: BaseException) -> bool:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
-from uuid import uuid4
 
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.kafka.batches import ClientProducer
@@ -28,6 +27,7 @@ from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedO
 from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
 from logmq.log_relay import logger
+from logmq.sources import uuid4
 
 _log = logger("logmq.client")
 

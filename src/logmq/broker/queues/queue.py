@@ -7,10 +7,8 @@ date does not affect them; due times are dates.
 from __future__ import annotations
 
 import asyncio
-import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
-from random import Random
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -47,14 +45,11 @@ from logmq.limits import (
 from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.problems import ProblemKind
+from logmq.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, JobState, Outcome, QueueCounters, Taken, TakeRequest
 from logmq.wire.retries import RetryPolicy, retry_after
 
 _log = logger(__name__)
-
-RANDOM = Random()
-"""For jitter and lock tokens. Simulations seed it."""
-os.register_at_fork(after_in_child=RANDOM.seed)  # brokers that one process forks must not give out the same tokens
 
 TOKEN_MIN = 1 << 36
 """Each time a queue is loaded, its tokens continue at a random number above this, whatever state was restored."""

@@ -16,13 +16,14 @@ from logmq.broker.queues.context import QueueContext
 from logmq.broker.queues.coordinator import QueueCoordinator
 from logmq.broker.queues.demand import Demand
 from logmq.broker.queues.preconditions import Preconditions
-from logmq.broker.queues.queue import RANDOM, TOKEN_MIN
+from logmq.broker.queues.queue import TOKEN_MIN
 from logmq.broker.queues.served import ServedQueue
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import JobFinished, LogMQError, Unavailable, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
+from logmq.sources import RANDOM
 from logmq.storage.engine import LogStore
 from logmq.wire.failures import EncodedError, error_of, failure_of
 from logmq.wire.jobs import Ack, Cancellations, JobId, Outcome, RunReport, Taken, TakeRequest, check_take, check_worker

@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from uuid import uuid4
 
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import OffsetEntry, StoredOffset, undecided
@@ -30,6 +29,7 @@ from logmq.errors import (
 )
 from logmq.model import TopicPartition
 from logmq.records.batches import with_producer
+from logmq.sources import uuid4
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appended, LogStore, ProducerBatch, RecordStore, Role
 

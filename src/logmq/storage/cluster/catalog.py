@@ -27,11 +27,11 @@ import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from uuid import uuid4
 
 import msgspec
 
 from logmq.limits import KIB, MIB
+from logmq.sources import uuid4
 from logmq.storage.cluster.formats import COUNTERS, ENTRIES, LANES, TOPICS, Head, MalformedObject, decode_head
 from logmq.storage.cluster.services.services import Keys, Objects, StoredValue
 

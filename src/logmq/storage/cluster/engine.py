@@ -6,16 +6,15 @@ What it does as a member from then on is in member.py.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
-from uuid import uuid4
 
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
+from logmq.sources import uuid4
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.cost import publish_rates
 from logmq.storage.cluster.etcd_space import watch_space
@@ -187,7 +186,7 @@ async def _announce(keys: Keys, objects: Objects, config: Config, address: tuple
 
 async def _announce_once(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
     """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
-    incarnation = f"{int(time.time() * 1000):012x}-{uuid4().hex[:8]}"
+    incarnation = f"{SYSTEM_CLOCK.now_ms():012x}-{uuid4().hex[:8]}"
     await bring_up_to_date(keys, objects, config, SYSTEM_CLOCK)
     machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
     others = await evict_predecessor(keys, address, machine)

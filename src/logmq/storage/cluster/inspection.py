@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from uuid import uuid4
 
 from logmq.checksum import crc32c
 from logmq.clock import SYSTEM_CLOCK
@@ -12,6 +11,7 @@ from logmq.config import Config
 from logmq.errors import InternalTopic, StartupError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, TopicPartition
+from logmq.sources import uuid4
 from logmq.storage.cluster import backup, confirmation, garbage, restoring
 from logmq.storage.cluster.acknowledged import check_keys, is_outdated
 from logmq.storage.cluster.catalog import heads_in, list_catalogs, location_of, metadata_in, read_catalog

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from uuid import uuid4
 
 from logmq.log_relay import logger
+from logmq.sources import uuid4
 from logmq.storage.cluster.lease import renew
 from logmq.storage.cluster.services.services import Keys, ServiceTimeout, answered_within
 

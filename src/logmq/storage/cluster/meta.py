@@ -23,7 +23,6 @@ from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
-from uuid import uuid4
 
 from msgspec.structs import replace
 
@@ -35,6 +34,7 @@ from logmq.limits import CLUSTER_PLACES_KEPT_MAX
 from logmq.log_relay import logger
 from logmq.model import Format, SettingValue, TopicMetadata
 from logmq.pacing import Backoff
+from logmq.sources import uuid4
 from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.services.services import (

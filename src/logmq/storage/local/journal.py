@@ -30,7 +30,6 @@ reported.
 
 from __future__ import annotations
 
-import os
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
@@ -41,6 +40,7 @@ from msgspec import Struct
 
 from logmq.checksum import crc32c
 from logmq.model import Octets
+from logmq.sources import random_bytes
 from logmq.storage.local.files import File, Files
 from logmq.storage.local.names import journal_name
 
@@ -141,7 +141,7 @@ def mend_header(data: bytes) -> FileHeader | None:
 
 
 def _draw_salt() -> int:
-    return int.from_bytes(os.urandom(8), "little")
+    return int.from_bytes(random_bytes(8), "little")
 
 
 @lru_cache(maxsize=8)

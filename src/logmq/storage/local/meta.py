@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
-from uuid import uuid4
 
 from msgspec.structs import replace
 
@@ -26,6 +25,7 @@ from logmq.errors import DiskFull, RetriableError, TopicExists, Unavailable, Unk
 from logmq.limits import LOG_IDS_PER_MS
 from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format, SettingValue, TopicMetadata
+from logmq.sources import uuid4
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.database import Database
 from logmq.storage.local.files import Files, SyncFailed

@@ -15,9 +15,9 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import BinaryIO
-from uuid import uuid4
 
 from logmq.model import Octets
+from logmq.sources import uuid4
 from logmq.storage import system
 from logmq.storage.objects.contract import CLUSTER_MARK, ObjectMissing, TakeNames
 from logmq.storage.objects.errors import deleting, failure_of

@@ -32,7 +32,7 @@ import obstore
 from obstore.exceptions import BaseError
 from obstore.store import ObjectStore, from_url
 
-from logmq.clock import SYSTEM_CLOCK
+from logmq.clock import SYSTEM_CLOCK, monotonic
 from logmq.errors import StartupError
 from logmq.limits import KIB
 from logmq.model import Octets
@@ -115,8 +115,8 @@ def _wait_for_client_threads() -> None:
 
     They release the GIL while they wake the event loop. One that takes it back during shutdown aborts the process.
     """
-    deadline_s = time.monotonic() + _EXIT_WAIT_S
-    while _is_answer_being_delivered() and time.monotonic() < deadline_s:
+    deadline_s = monotonic() + _EXIT_WAIT_S
+    while _is_answer_being_delivered() and monotonic() < deadline_s:
         time.sleep(0.001)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from functools import partial
@@ -31,6 +30,7 @@ from logmq.protocols.http.requests.bodies import body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
 from logmq.security.access import Operation, ResourceType
+from logmq.sources import RANDOM
 from logmq.storage.calls import wait_for_capacity
 from logmq.wire.http.call import Query
 
@@ -228,7 +228,7 @@ def _events(request: Request, reader: DurableReader, query: DurableStreamQuery, 
 
 
 def _cursor(request: Request, query: DurableStreamQuery) -> str:
-    return next_cursor(query.cursor, context_of(request).clock.now_ms(), random.randint(1, _JITTER_MAX))
+    return next_cursor(query.cursor, context_of(request).clock.now_ms(), RANDOM.randint(1, _JITTER_MAX))
 
 
 def _caching(request: Request) -> dict[str, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING
@@ -20,6 +19,7 @@ from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import Fields
 from logmq.security.access import Operation, ResourceType
+from logmq.sources import uuid4
 from logmq.turns import in_turns
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def _join_request(request: requests.JoinGroup, version: int, client_id: str, con
     return JoinRequest(
         member_id=request.member_id,
         instance_id=instance_id,
-        fresh_member_id=f"{instance_id or client_id[:_CLIENT_ID_SHOWN]}-{uuid.uuid4()}",
+        fresh_member_id=f"{instance_id or client_id[:_CLIENT_ID_SHOWN]}-{uuid4()}",
         client_id=client_id,
         client_host=f"/{context.session.address}",
         session_timeout_ms=session_timeout_ms,

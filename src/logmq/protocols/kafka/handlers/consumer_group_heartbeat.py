@@ -6,7 +6,6 @@ Sources: KIP-848, KIP-1082.
 
 from __future__ import annotations
 
-import uuid
 from collections import defaultdict
 from collections.abc import Sequence
 from datetime import timedelta
@@ -28,6 +27,7 @@ from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import find_name, topic_id
 from logmq.security.access import Operation, ResourceType
+from logmq.sources import uuid4
 from logmq.turns import in_turns
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def _beat(request: requests.ConsumerGroupHeartbeat, client_id: str, context: Kaf
     topics = request.subscribed_topic_names
     timeout = request.rebalance_timeout
     return ConsumerHeartbeat(
-        member_id=request.member_id or str(uuid.uuid4()),
+        member_id=request.member_id or str(uuid4()),
         epoch=request.member_epoch,
         instance_id=request.instance_id,
         rack_id=request.rack_id,

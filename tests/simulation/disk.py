@@ -38,7 +38,7 @@ import errno
 import os
 import threading
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from random import Random
 
@@ -185,6 +185,8 @@ class SimulatedDisk:
         """How many calls of `File.sync` there were for each file name."""
         self.names_due = False
         """Whether the next sync of a file makes all names durable, too."""
+        self.on_cut: Callable[[], None] = lambda: None
+        """Called at the moment that `cut_after` or `kill_after` has chosen."""
         self._names = Names({}) if names is None else names
         self._cache_rng = Random(rng.getrandbits(64))
         self._faults: list[Fault] = []
@@ -390,6 +392,7 @@ class SimulatedDisk:
             return None
         self._off = True
         self._killed = self._end is Killed
+        self.on_cut()
         if self.rng.random() < 0.5:
             self._note("cut before it")
             raise self._end("all was over before this operation")

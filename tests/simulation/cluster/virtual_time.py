@@ -39,6 +39,17 @@ class _NumberedTask(asyncio.Task[Any]):
         return self._number
 
 
+class _NumberedFuture(asyncio.Future[Any]):
+    """The same for a future."""
+
+    def __init__(self, loop: VirtualLoop) -> None:
+        self._number = next(loop.future_numbers)
+        super().__init__(loop=loop)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
 class VirtualLoop(asyncio.SelectorEventLoop):
     """An event loop without sockets and threads, on which a sleep takes no real time."""
 
@@ -46,10 +57,18 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._virtual = _Selector()
         super().__init__(self._virtual)
         self.task_numbers = count()
+        self.future_numbers = count()
         self.set_task_factory(_NumberedTask)
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return _NumberedFuture(self)
 
     def time(self) -> float:
         return self._virtual.now
+
+    def skip(self, seconds: float) -> None:
+        """Jump ahead. Every timer that is due by then runs late."""
+        self._virtual.now += seconds
 
 
 def run(main: Coroutine[Any, Any, T]) -> T:

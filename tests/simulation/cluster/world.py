@@ -109,6 +109,8 @@ class Faults:
     """The write of a commit's object arrives up to 20 s late."""
     store_delay_s: float = 0.0
     """Not a probability: the time that each request to the object store takes in addition."""
+    refuses_writes: bool = False
+    """Not a probability: the object store refuses every write."""
 
     def heal(self) -> None:
         """Stop all faults."""
@@ -267,6 +269,9 @@ class LinkObjects:
     async def put(self, name: str, *parts: Octets) -> None:
         data = b"".join(parts)
         link, late_s = self._link, 0.0
+        if link.faults.refuses_writes:
+            await link.call_store(lambda: None)
+            raise ServiceTimeout("writes are refused")
         if name.startswith(WAL):
             late_s, link.next_commit_delay_s = link.next_commit_delay_s, 0.0
             if link.faults.late_commit and link.random.random() < link.faults.late_commit:

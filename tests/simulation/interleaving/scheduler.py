@@ -1,6 +1,7 @@
 """An event loop in virtual time that may let other tasks run at every `await`, and has no threads.
 
-What the broker gives to a thread runs on the loop instead, after a random delay. So one seed decides everything.
+What a broker or a client gives to a thread runs on the loop instead, and their time and random values come from the
+simulation. So one seed decides everything.
 """
 
 from __future__ import annotations
@@ -15,14 +16,16 @@ from typing import Any
 from unittest.mock import patch
 from weakref import WeakSet
 
-from tests.simulation.cluster.virtual_time import VirtualLoop
+from tests.simulation.parties import PartyClock, PartyLoop
 
+from logmq import sources
+from logmq.api.jobs.workers import Workers
 from logmq.storage.local.committer import Committer
 
 DELAY_MAX_S = 0.004
 
 
-class ShufflingLoop(VirtualLoop):
+class ShufflingLoop(PartyLoop):
     """Holds back some of the tasks that are ready to continue. New tasks start in order, as asyncio promises."""
 
     def __init__(self, random: Random) -> None:
@@ -76,6 +79,11 @@ class _LoopCommitter(Committer):
         items, self._given = self._given, []
         self._carry_out(items)
 
+    async def close(self) -> None:
+        self._hand_over()
+        self._commit_given()
+        await super().close()
+
 
 class _NoThreads(Executor):
     """An executor that does its work at once."""
@@ -89,11 +97,16 @@ class _NoThreads(Executor):
         return future
 
 
+def _keep_locks_on_the_loop(workers: Workers, worker: Any, lock_s: float) -> None:
+    workers._locks.keep(worker, lock_s)
+
+
 @contextmanager
 def _without_threads() -> Iterator[None]:
     with (
         patch("logmq.storage.local.store.Committer", _LoopCommitter),
         patch("logmq.storage.local.store.ThreadPool", _NoThreads),
+        patch.object(Workers, "_keep_on_thread", _keep_locks_on_the_loop),
     ):
         yield
 
@@ -103,16 +116,13 @@ def run(main: Coroutine[Any, Any, None], random: Random, expected: type[BaseExce
     loop, unhandled = ShufflingLoop(random), []
     loop.set_exception_handler(lambda _, context: unhandled.append(context))
     ids = Random(repr(random.getstate()))  # a UUID decides, for example, which broker coordinates an atomic write
-    with (
-        _without_threads(),
-        patch("uuid.os", SimpleNamespace(urandom=ids.randbytes)),
-        patch("logmq.wire.job_records.secrets", SimpleNamespace(token_hex=lambda size: ids.randbytes(size).hex())),
-    ):
+    with _without_threads(), sources.simulated(PartyClock(loop), ids):
         try:
             loop.run_until_complete(main)
             assert all(isinstance(one.get("exception"), expected) for one in unhandled), unhandled
         finally:
-            while tasks := sorted(asyncio.all_tasks(loop), key=asyncio.Task.get_name):
+            loop.release_parties()
+            while tasks := sorted(asyncio.all_tasks(loop), key=hash):
                 for task in tasks:
                     task.cancel()
                 # A task whose clean-up fails may take that error for an ordinary one, and go on.

@@ -18,7 +18,7 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues import intake, job_list, lookahead, queue, scanning, state_log, stretches
+from logmq.broker.queues import intake, job_list, lookahead, scanning, state_log, stretches
 from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
@@ -39,7 +39,7 @@ _LIFE_COUNT = 6
 @contextmanager
 def _small_limits(random: Random, has_backlog: bool) -> Iterator[None]:
     """So that snapshots are frequent and take several appends, and lists have several blocks."""
-    queue.RANDOM.seed(random.random())
+    random.random()
     with (
         patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
         patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),

@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import struct
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
-from random import Random
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
-from unittest.mock import patch
 
+from tests.simulation.network import End, Socket
 from tests.support.security import no_security
 from tests.unit.broker.queues.rig import SingleRig
 
-from logmq.api.jobs import locks, state
 from logmq.api.jobs.locks import LockKeeper
 from logmq.api.jobs.state import Hold, WorkPlan
 from logmq.api.jobs.worker import JobWorker
-from logmq.api.kafka import cluster, link, retry, watchdog
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.client.address import Address
@@ -27,82 +22,22 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.intake import Intake
 from logmq.protocols.kafka.shared_state import SharedState
 
-_LATENCY_S = 0.0005
 
-
-class _Socket:
-    """That of a connection whose peer's kernel always answers."""
-
-    def fileno(self) -> int:
-        return -1
-
-    def setsockopt(self, *_: int) -> None:
-        pass
-
-    def getsockopt(self, _level: int, _option: int, size: int) -> bytes:
-        return struct.pack("=B", 1).ljust(size, b"\0")  # established
-
-    def getpeername(self) -> tuple[str, int]:
-        return "127.0.0.1", 1
-
-    getsockname = getpeername
-
-
-class _End(asyncio.Transport):
-    """One end of a connection."""
-
-    peer: _End
+class _End(End):
+    """An end whose data a test can drop, and watch arriving."""
 
     def __init__(self, protocol: Any, is_passed_on: Callable[[bytes], bool]) -> None:
-        super().__init__({"socket": _Socket()})
-        self._protocol = protocol
+        super().__init__(protocol, Socket())
         self._is_passed_on = is_passed_on
-        self._loop = asyncio.get_running_loop()
-        self._arriving: deque[bytes] = deque()
-        """An empty chunk is the end of the connection."""
-        self._is_reading = True
-        self._is_closed = False
         self.after_data: Callable[[bytes], object] = id
 
     def write(self, data: Any) -> None:
-        if not self._is_closed and self._is_passed_on(bytes(data)):
-            self.peer._arrive(bytes(data))
+        if not self.is_closing() and self._is_passed_on(bytes(data)):
+            super().write(data)
 
-    def _arrive(self, data: bytes) -> None:
-        self._arriving.append(data)
-        self._loop.call_later(_LATENCY_S, self._read)
-
-    def _read(self) -> None:
-        while self._arriving and self._is_reading and not self._is_closed:
-            if data := self._arriving.popleft():
-                self._protocol.data_received(data)
-                self.after_data(data)
-            else:
-                self.close()
-
-    def pause_reading(self) -> None:
-        self._is_reading = False
-
-    def resume_reading(self) -> None:
-        self._is_reading = True
-        self._loop.call_soon(self._read)
-
-    def close(self) -> None:
-        if not self._is_closed:
-            self._is_closed = True
-            self._loop.call_soon(self._protocol.connection_lost, None)
-            self.peer._arrive(b"")
-
-    abort = close
-
-    def is_closing(self) -> bool:
-        return self._is_closed
-
-    def can_write_eof(self) -> bool:
-        return False
-
-    def get_write_buffer_size(self) -> int:
-        return 0
+    def receive(self, data: bytes) -> None:
+        super().receive(data)
+        self.after_data(data)
 
 
 class Network:
@@ -128,7 +63,7 @@ class Network:
         rig, loop, security = self._rig, asyncio.get_running_loop(), no_security()
         session = security.session("kafka", "127.0.0.1")
         context = KafkaContext(
-            rig.broker, rig.config, rig.clock, "broker", 1, "c" * 22, security, session, self._shared, socket=_Socket()
+            rig.broker, rig.config, rig.clock, "broker", 1, "c" * 22, security, session, self._shared, socket=Socket()
         )
         intake = Intake(rig.config.kafka_receive_queue_size_bytes, rig.clock, loop)
         server = KafkaConnection(lambda _: context, rig.config, loop=loop, clock=rig.clock, intake=intake, on_lost=id)
@@ -172,13 +107,7 @@ class Network:
 async def connected(rig: SingleRig) -> AsyncIterator[Network]:
     loop, network = asyncio.get_running_loop(), Network(rig)
     loop.create_connection = network.connect  # for good, since a worker that outlives the block may connect again
-    with ExitStack() as patches:
-        for module in (cluster, link, locks, watchdog):
-            patches.enter_context(patch.object(module, "monotonic", loop.time))
-        jitter = Random(repr(loop.random.getstate()))
-        patches.enter_context(patch.object(retry, "_RANDOM", jitter))
-        patches.enter_context(patch.object(state, "random", jitter))
-        yield network
+    yield network
 
 
 def supply(worker: JobWorker, concurrency: int, start: Callable[[Hold], object]) -> asyncio.Task[None]:

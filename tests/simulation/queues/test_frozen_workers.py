@@ -6,9 +6,9 @@ import asyncio
 from typing import Any
 
 import pytest
-from tests.simulation.queues.connections import Network
+from tests.simulation.queues.connections import Network, connected
 from tests.simulation.queues.test_prefetch import LOCK_S, freeze, running
-from tests.simulation.queues.workers import Worker, network_for_workers
+from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import SingleRig, on_one_broker
 
 from logmq.api.jobs import absence, stream
@@ -47,7 +47,7 @@ async def test_a_worker_that_lets_a_lock_expire_gets_no_jobs_until_it_is_heard_f
     await rig.create()
     await rig.configure(queue_backoff_ms=0)
     await rig.send(b"1000")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, concurrency=4, time_limit=2, lock_time=LOCK_S)
         await asyncio.sleep(0.5)
         network.on_request = lambda _: False
@@ -71,7 +71,7 @@ async def test_a_job_that_has_lain_unread_for_longer_than_its_lock_does_not_star
     monkeypatch.setattr(absence, "_CHECK_S", 3600)
     await rig.create()
     await rig.configure(queue_backoff_ms=0)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=prefetch, time_limit=1, lock_time=LOCK_S)
         await asyncio.sleep(0.1)
         network.on_request = lambda _: False
@@ -91,7 +91,7 @@ async def test_a_job_that_has_lain_unread_for_longer_than_its_lock_does_not_star
 async def test_an_idle_worker_starts_a_job_without_another_request(rig: SingleRig) -> None:
     """Its last request is older than the lock time."""
     await rig.create()
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, lock_time=LOCK_S)
         await asyncio.sleep(LOCK_S + 1)
         network.on_request = lambda _: False
@@ -104,7 +104,7 @@ async def test_an_idle_worker_starts_a_job_without_another_request(rig: SingleRi
 async def test_a_prefetched_job_does_not_start_after_a_lock_time_without_renewals(rig: SingleRig) -> None:
     await rig.create()
     await rig.send(b"2", b"2", b"0")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=2, lock_time=LOCK_S)
         worker.on_start = lambda _: freeze(network)
         await asyncio.sleep(5)
@@ -119,7 +119,7 @@ async def test_a_job_keeps_its_lock_while_the_outcome_of_another_waits_for_the_d
     """They share the lock. The renewals of either side are enough."""
     await rig.create()
     await rig.send(b"0.5", b"20")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, concurrency=2, lock_time=LOCK_S)
         if renewer == "worker":
             monkeypatch.setattr("logmq.protocols.kafka.kept_locks.JOBS_KEPT_MAX", 0)
@@ -138,7 +138,7 @@ async def test_prefetched_jobs_wait_while_large_results_are_unconfirmed(rig: Sin
     monkeypatch.setattr(prefetched, "JOB_RESULTS_UNCONFIRMED_SIZE", 2500)
     await rig.create()
     await rig.send(*[b"0.5"] * 10)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=9)
         worker.on_start = lambda hold: setattr(hold, "result", b"1" * 1000)
         await asyncio.sleep(0.3)

@@ -247,5 +247,4 @@ def test_every_outcome_is_stored_or_tried_again_or_gives_up_its_lock(tmp_path: P
             await rig.close()
 
     random = Random(seed)
-    queue.RANDOM.seed(seed)
     scheduler.run(main(), random)

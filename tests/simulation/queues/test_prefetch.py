@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.simulation.queues.connections import Network
-from tests.simulation.queues.workers import Worker, network_for_workers
+from tests.simulation.queues.connections import Network, connected
+from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.state import Hold
@@ -33,7 +33,7 @@ async def test_a_worker_holds_its_running_jobs_and_the_prefetched_ones(rig: Sing
     """The others are left to the next worker. At a stop, those that have not started keep their attempts."""
     await rig.create()
     await rig.send(*[b"10"] * 9)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, concurrency=2, prefetch=prefetch)
         await asyncio.sleep(5)
         assert (worker.offsets, await running(rig)) == ([0, 1], [*range(2 + prefetch)])
@@ -52,7 +52,7 @@ async def test_a_worker_holds_its_running_jobs_and_the_prefetched_ones(rig: Sing
 async def test_prefetched_jobs_start_without_the_broker(rig: SingleRig) -> None:
     await rig.create()
     await rig.send(*[b"0.01"] * 9)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=4)
         worker.on_start = lambda _: freeze(network)
         await asyncio.sleep(1)
@@ -63,7 +63,7 @@ async def test_prefetched_jobs_start_without_the_broker(rig: SingleRig) -> None:
 async def test_a_job_keeps_its_lock_and_its_whole_time_limit_however_long_it_waits(rig: SingleRig) -> None:
     await rig.create()
     await rig.send(*[b"9"] * 20)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=19, time_limit=10, lock_time=LOCK_S)
         await asyncio.sleep(185)
         await worker.stop()
@@ -83,7 +83,7 @@ async def test_the_broker_counts_a_time_limit_from_the_start_of_the_job(
     await rig.create()
     await rig.configure(share_delivery_count_limit=1)
     await rig.send(b"%f" % waited_s, b"1000 %f" % limit_s, b"0 1")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=2, time_limit=10, lock_time=LOCK_S)
         worker.on_start = lambda hold: hold.record.offset == 1 and (freeze(network), frozen.set())
         await frozen.wait()
@@ -107,7 +107,7 @@ async def test_a_worker_whose_event_loop_is_blocked_loses_its_prefetched_jobs(
     await rig.create()
     await rig.configure(share_delivery_count_limit=1)
     await rig.send(b"100", b"0")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=1, time_limit=10, lock_time=LOCK_S)
         worker.on_start = block
         await asyncio.sleep(90)
@@ -121,7 +121,7 @@ async def test_a_cancelled_job_does_not_start(rig: SingleRig) -> None:
     """It makes room for another one at once."""
     await rig.create()
     await rig.send(b"5", b"0", b"0", b"0")
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=2)
         await asyncio.sleep(0.5)
         await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)], list(JobState))
@@ -138,7 +138,7 @@ async def test_a_suspect_runs_alone_in_a_worker_that_holds_nothing_else(rig: Sin
     await rig.configure(share_delivery_count_limit=2, queue_backoff_ms=0)
     await rig.send(b"5", *[b"5"] * 4)
     await rig.take(1, lock_ms=1000)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, concurrency=2, prefetch=5)
         await asyncio.sleep(7)
         assert (worker.offsets, await running(rig)) == ([1, 2, 0], [0])
@@ -151,7 +151,7 @@ async def test_a_suspect_runs_alone_in_a_worker_that_holds_nothing_else(rig: Sin
 async def test_large_jobs_are_not_prefetched_beyond_a_size(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(prefetched, "JOBS_PREFETCHED_SIZE", 2500)
     await rig.create()
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         worker = Worker(network, prefetch=100)
         for _ in range(10):
             await rig.send(b"5".ljust(1000))
@@ -167,7 +167,7 @@ async def test_the_death_of_a_worker_costs_each_prefetched_job_one_attempt(rig: 
     await rig.create()
     await rig.configure(queue_backoff_ms=0)
     await rig.send(*[b"1000"] * 4)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         Worker(network, prefetch=2, lock_time=LOCK_S)
         await asyncio.sleep(1)
         freeze(network)

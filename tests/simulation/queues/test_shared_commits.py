@@ -10,8 +10,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 from tests.simulation.cluster import machine
-from tests.simulation.queues.connections import Network
-from tests.simulation.queues.workers import Worker, network_for_workers
+from tests.simulation.queues.connections import Network, connected
+from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import (
     GROUP,
     TOPIC,
@@ -63,7 +63,7 @@ async def test_each_commit_brings_a_worker_all_the_jobs_that_it_may_hold(
     await rig.create(partitions=2)
     for partition in (0, 1):
         await rig.send(*[b"%f" % random.uniform(0, longest_s) for _ in range(600)], partition=partition)
-    async with network_for_workers(AtCoordinator(rig)) as network:
+    async with connected(AtCoordinator(rig)) as network:
         worker = Worker(network, concurrency=concurrency, prefetch=prefetch)
         while not worker.started:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
@@ -84,7 +84,7 @@ async def test_no_job_starts_before_the_outcome_that_made_room_for_it_is_durable
     await rig.create()
     await rig.configure(queue_backoff_ms=0)
     await rig.send(*[b"0.01"] * 100)
-    async with network_for_workers(AtCoordinator(rig)) as network:
+    async with connected(AtCoordinator(rig)) as network:
         worker = Worker(network, concurrency=3, prefetch=prefetch, lock_time=3)
         while len(worker.started) < 20:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
@@ -166,7 +166,7 @@ async def ten_groups(rig: SingleRig, network: Network) -> list[Worker]:
 @on_one_broker
 async def test_a_steady_trickle_reaches_many_groups_in_batches(rig: SingleRig) -> None:
     """Each message has its own commit, since the disk is fast."""
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         workers = await ten_groups(rig, network)
         metrics = rig.store.metrics
         commit_count = metrics.commits
@@ -191,7 +191,7 @@ async def test_a_producer_that_waits_for_each_job_is_hardly_ever_delayed(rig: Si
     loop = asyncio.get_running_loop()
     times_s: list[float] = []
     start_counts = count(1)
-    async with network_for_workers(rig) as network:
+    async with connected(rig) as network:
         workers = await ten_groups(rig, network)
         for worker in workers:
             worker.on_start = on_start

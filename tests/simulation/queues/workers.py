@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from typing import Any
-from unittest.mock import patch
 
-from tests.simulation.queues.connections import Network, connected
+from tests.simulation.queues.connections import Network
 from tests.unit.broker.queues.rig import GROUP, TOPIC
 
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.state import Hold
-from logmq.api.work import dispatcher
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import work_options
 from logmq.api.work.rules import JobRules
@@ -69,10 +66,3 @@ class Worker(Executor):
 def _own_limit_s(hold: Hold) -> float | None:
     limit = hold.record.value.split()[1:2]
     return float(limit[0]) if limit else None
-
-
-@asynccontextmanager
-async def network_for_workers(rig: Any) -> AsyncIterator[Network]:
-    async with connected(rig) as network:
-        with patch.object(dispatcher, "monotonic", asyncio.get_running_loop().time):
-            yield network

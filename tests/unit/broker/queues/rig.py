@@ -20,7 +20,6 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.producing import contents
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import queue
 from logmq.config import Config, SyncMode
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord
@@ -224,7 +223,6 @@ def _on(*kinds: Any) -> Callable[[Callable[..., Awaitable[None]]], Callable[...,
                 finally:
                     await rig.close()
 
-            queue.RANDOM.seed(1)
             scheduler.run(main(), Random(1))
 
         names = ["kind", "tmp_path", *list(inspect.signature(test).parameters)[1:]]

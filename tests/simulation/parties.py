@@ -1,0 +1,114 @@
+"""Processes that share one event loop in virtual time. Each has a clock of its own, and can be frozen or killed.
+
+A task or a callback belongs to the party that has created it, since it inherits that party's context.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextvars import Context, ContextVar
+from typing import Any, TypeVar
+
+from tests.simulation.cluster.virtual_time import VirtualLoop
+from tests.support.clocks import LoopClock
+
+T = TypeVar("T")
+
+_current: ContextVar[Party] = ContextVar("party")
+
+
+def current_party() -> Party:
+    return _current.get()
+
+
+class Party:
+    """One process. Its name is also that of its host."""
+
+    def __init__(self, name: str, *, wrong_by_s: float = 0, uptime_s: float = 0) -> None:
+        self.name = name
+        self.wrong_by_s = wrong_by_s
+        """How far its date is ahead of the true one."""
+        self.is_dead = False
+        self.is_frozen = False
+        self.context = Context()
+        self.context.run(_current.set, self)
+        self._uptime_s = uptime_s
+        self._loop: PartyLoop = asyncio.get_running_loop()
+        self._true_clock = LoopClock(self._loop)
+        self._held_back: list[tuple[Callable[..., Any], tuple[Any, ...], Context | None]] = []
+        self._loop.parties.append(self)
+
+    def now_ms(self) -> int:
+        return self._true_clock.now_ms() + round(self.wrong_by_s * 1000)
+
+    def monotonic(self) -> float:
+        return self._loop.time() + self._uptime_s
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run a coroutine in this process. The task never ends if the process is killed first."""
+        return self._loop.create_task(work, context=self.context.copy())
+
+    def kill(self) -> None:
+        """Nothing of this process runs any more, not even its `finally` blocks."""
+        self.is_dead = self.is_frozen = True
+
+    def freeze(self) -> None:
+        self.is_frozen = True
+
+    def thaw(self) -> None:
+        if not self.is_dead:
+            self.release()
+
+    def release(self) -> None:
+        """Run what has been held back, even for a process that was killed."""
+        self.is_frozen = False
+        held_back, self._held_back = self._held_back, []
+        for callback, arguments, context in held_back:
+            self._loop.call_soon(callback, *arguments, context=context or self.context.copy())
+
+    def run(self, callback: Callable[..., Any], arguments: tuple[Any, ...], context: Context | None) -> None:
+        if self.is_frozen:
+            self._held_back.append((callback, arguments, context))
+        else:
+            callback(*arguments)
+
+
+class PartyLoop(VirtualLoop):
+    """Holds back the callbacks of frozen and killed parties."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.parties: list[Party] = []
+
+    def call_soon(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> asyncio.Handle:
+        if (party := _party_of(context)) is None:
+            return super().call_soon(callback, *arguments, context=context)
+        return super().call_soon(party.run, callback, arguments, context, context=context)
+
+    def call_at(self, when: float, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> Any:
+        if (party := _party_of(context)) is None:
+            return super().call_at(when, callback, *arguments, context=context)
+        return super().call_at(when, party.run, callback, arguments, context, context=context)
+
+    def release_parties(self) -> None:
+        """At the end of a run, let the tasks of all parties end when they are cancelled."""
+        for party in self.parties:
+            party.release()
+
+
+def _party_of(context: Context | None) -> Party | None:
+    return _current.get(None) if context is None else context.get(_current)
+
+
+class PartyClock:
+    """The clock of whichever party reads it, and the true one outside all parties."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._true_clock = LoopClock(loop)
+
+    def now_ms(self) -> int:
+        return _current.get(self._true_clock).now_ms()
+
+    def monotonic(self) -> float:
+        return _current.get(self._true_clock).monotonic()

@@ -1,0 +1,270 @@
+"""Whole brokers on the simulated network: one on a simulated disk, or a cluster whose services are in memory.
+
+A host runs one process after another, as a supervisor would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import replace
+from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
+from tests.simulation.disk import SimulatedDisk
+from tests.simulation.network import Network
+from tests.simulation.parties import Party, current_party
+from tests.support.brokers import store_on
+
+from logmq.broker.broker import BrokerCore
+from logmq.config import Config, SyncMode
+from logmq.errors import LogMQError
+from logmq.security.security import Security
+from logmq.server.engines import maintain
+from logmq.server.peering import make_peering
+from logmq.server.reception import Reception
+from logmq.storage.cluster import engine as cluster_engine
+from logmq.storage.engine import Engine
+from logmq.storage.local.continuity import Continuity
+from logmq.storage.local.engine import LocalEngine
+from logmq.storage.local.meta import SqliteMeta, finish_drops
+from logmq.storage.overview import EtcdStatus
+from logmq.storage.sole_member import SoleMember
+
+PORT = 8080
+_EVICTED_DRAIN_S = 0.25
+
+
+class Host(ABC):
+    """A machine with a broker. `start` returns when that listens; the other methods return when its successor does."""
+
+    def __init__(self, name: str, network: Network, config: Config, random: Random, skew_s: float) -> None:
+        """The clock of each process is wrong by up to `skew_s`."""
+        self.name = name
+        self.broker: BrokerCore | None = None
+        self.party: Party
+        self.downtimes: list[tuple[float, float]] = []
+        """The periods in which it did not listen, for whatever reason."""
+        self._network = network
+        self._config = replace(config, advertise=(name, PORT))
+        self._random = random
+        self._skew_s = skew_s
+        self._loop = asyncio.get_running_loop()
+        self._is_listening = asyncio.Event()
+        self._down_since_s = 0.0
+        self._down_s = 0.0
+        """For how long the host stays down after its process has ended."""
+
+    async def start(self) -> None:
+        self._supervisor = asyncio.ensure_future(self._supervise())
+        await self.wait_until_listening()
+
+    async def wait_until_listening(self) -> None:
+        listening = asyncio.ensure_future(self._is_listening.wait())
+        await asyncio.wait([listening, self._supervisor], return_when=asyncio.FIRST_COMPLETED)
+        if self._supervisor.done():
+            self._supervisor.result()
+
+    async def restart(self, down_s: float = 0) -> None:
+        """Stop the broker gracefully, as SIGTERM does."""
+        await self.wait_until_listening()
+        self._down_s = down_s
+        self._stop()
+        await self.wait_until_listening()
+
+    async def kill(self, down_s: float = 0) -> None:
+        await self.wait_until_listening()
+        self._die(down_s, silence_s=0)
+        await self.wait_until_listening()
+
+    async def cut_power(self, down_s: float = 1) -> None:
+        await self.wait_until_listening()
+        self._die(down_s, silence_s=down_s)
+        await self.wait_until_listening()
+
+    def _stop(self) -> None:
+        self._note_down()
+        self._stopping.set()
+
+    def _die(self, down_s: float, silence_s: float) -> None:
+        self._note_down()
+        self._down_s = down_s
+        self._network.kill(self.party, silence_s)
+        self._death.set_result(None)
+
+    def _note_down(self) -> None:
+        if self._is_listening.is_set():
+            self._is_listening.clear()
+            self._down_since_s = self._loop.time()
+
+    async def _supervise(self) -> None:
+        while True:
+            wrong_by_s = self._random.uniform(0, self._skew_s)
+            self.party = Party(self.name, wrong_by_s=wrong_by_s, uptime_s=self._random.uniform(0, 1000))
+            self._stopping = asyncio.Event()
+            self._death = self._loop.create_future()
+            self._is_evicted = False
+
+            process = self.party.start(self._serve())
+            await asyncio.wait([process, self._death], return_when=asyncio.FIRST_COMPLETED)
+            if not self._death.done():
+                process.result()
+                self._network.kill(self.party)
+
+            self.broker = None
+            await self._after_exit()
+            await asyncio.sleep(self._down_s)
+            self._down_s = 1
+
+    async def _serve(self) -> None:
+        """The life of `server.Server`, without its sockets and signals."""
+        config, clock = self._config, self.party
+        async with AsyncExitStack() as stack:
+            if (engine := await self._open_engine(stack)) is None:
+                return
+            try:
+                connections = await self._start_broker(engine, stack, config, clock)
+            except LogMQError:
+                if config.cluster is None:
+                    raise
+                return  # a service has failed, and the next process tries again
+            maintenance = asyncio.create_task(maintain(engine.store))
+            self._network.listen(self.party, lambda address: connections.new(None, address))
+            if not self._stopping.is_set():
+                self._is_listening.set()
+                self.downtimes.append((self._down_since_s, self._loop.time()))
+
+            await self._stopping.wait()
+            if not self._is_evicted:
+                await engine.leave()
+            self._network.stop_listening(self.party)
+            maintenance.cancel()
+            drain_s = _EVICTED_DRAIN_S if self._is_evicted else config.drain_timeout_ms / 1000
+            await connections.drain(drain_s, engine.give_up)
+
+    async def _start_broker(self, engine: Engine, stack: AsyncExitStack, config: Config, clock: Party) -> Any:
+        peering = security = None
+        if config.cluster is not None:
+            peering = make_peering(engine.membership, None, engine.store.metrics.problems, stack)
+        broker = self.broker = await BrokerCore.start(
+            engine.meta,
+            engine.store,
+            config,
+            clock,
+            membership=engine.membership,
+            peering=peering,
+            users=lambda: security,
+        )
+        stack.push_async_callback(broker.stop)
+        security = await Security.open(engine.meta, config, clock)
+        stack.callback(security.close)
+        await broker.start_schedules()
+        return Reception.open([], engine, broker, security, config, clock, stack, None).connections
+
+    @abstractmethod
+    async def _open_engine(self, stack: AsyncExitStack) -> Engine | None:
+        """None if the process has to try again."""
+
+    async def _after_exit(self) -> None:  # noqa: B027
+        """Prepare what the next process finds."""
+
+
+class _DiskHost(Host):
+    """The host of a single broker. Its Meta is a real file, which a power cut does not harm."""
+
+    def __init__(self, *arguments: Any, directory: Path) -> None:
+        super().__init__(*arguments)
+        self.disk = SimulatedDisk(self._random, cache_miss_rate=self._random.choice([0, 0.1, 0.9]))
+        self._directory = directory
+        self._has_lost_power = False
+
+    async def cut_power(self, down_s: float = 1) -> None:
+        """The cut comes in the middle of one of the next writes, or after a moment if there are none."""
+        await self.wait_until_listening()
+        death = self._death
+        self._has_lost_power = True
+        self.disk.on_cut = lambda: self._die(down_s, silence_s=down_s)
+        self.disk.cut_after(self._random.randint(1, 10))
+        await asyncio.wait([death], timeout=0.5)
+        if not death.done():
+            self.disk.on_cut()
+        await self.wait_until_listening()
+
+    async def _open_engine(self, stack: AsyncExitStack) -> Engine:
+        config, clock = self._config, self.party
+        self.disk.path = self._directory
+        meta = self._meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), clock)
+        await finish_drops(meta, self.disk)
+        store = await store_on(self.disk, meta, config, clock)
+        continuity = Continuity(self.disk, meta, store, config)
+        stack.push_async_callback(continuity.close)
+        await meta.raise_log_ids(store.log_id_max)
+        await continuity.open_epoch(clock.now_ms(), [], had_meta=bool(self.downtimes))
+        store.finish_drops_of(meta)
+        return LocalEngine(meta, store, SoleMember(self.name, PORT, config.node_id), ())
+
+    async def _after_exit(self) -> None:
+        await self._meta.close()
+        self.disk = self.disk.crash() if self._has_lost_power else self.disk.kill()
+        self._has_lost_power = False
+
+
+class _ClusterHost(Host):
+    async def _open_engine(self, stack: AsyncExitStack) -> Engine | None:
+        with suppress(LogMQError):
+            address = self.name, PORT
+            return await cluster_engine.ClusterEngine.open(self._config, address, stack, self._on_lost, salvages=True)
+
+    def _on_lost(self, _error: BaseException) -> None:
+        if current_party() is self.party:
+            self._is_evicted = True
+            self._stop()
+
+
+class _Etcd(Link):
+    """Adds what only a whole engine asks of etcd."""
+
+    async def status(self) -> EtcdStatus:
+        return EtcdStatus()
+
+    async def close(self) -> None:
+        pass
+
+
+class Services:
+    """The etcd and the object store of a cluster."""
+
+    def __init__(self, random: Random) -> None:
+        self.world = World()
+        self.faults = Faults(delay_max_s=0.002)
+        self._random = random
+
+    @contextmanager
+    def in_use(self) -> Iterator[None]:
+        """Within this block, an engine that connects to its services gets these."""
+
+        async def connect_to_etcd(_url: str) -> _Etcd:
+            return _Etcd(self.world, self._random, self.faults)
+
+        async def connect_to_store(_url: str) -> LinkObjects:
+            return LinkObjects(Link(self.world, self._random, self.faults))
+
+        with patch.multiple(
+            cluster_engine, EtcdKeys=SimpleNamespace(connect=connect_to_etcd), connect=connect_to_store
+        ):
+            yield
+
+
+def single_broker(network: Network, config: Config, random: Random, skew_s: float, directory: Path) -> list[Host]:
+    return [_DiskHost("broker", network, config, random, skew_s, directory=directory)]
+
+
+def cluster(network: Network, config: Config, random: Random, skew_s: float, count: int) -> list[Host]:
+    config = replace(config, cluster="etcd://etcd", objects="s3://objects", cluster_linger_ms=5)
+    return [_ClusterHost(f"broker-{number}", network, config, random, skew_s) for number in range(1, count + 1)]

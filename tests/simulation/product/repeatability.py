@@ -1,0 +1,61 @@
+"""Removes what else would make two runs of one seed differ, besides time, random values and threads."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+from logmq.api.jobs.state import Hold
+from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.retry import Retry
+from logmq.api.kafka.watchdog import Wait
+from logmq.api.reading.feed import RecordFeed
+from logmq.api.sending import buffer, sender
+from logmq.api.sending.calls import AwaitedSend
+from logmq.peers import service
+from logmq.peers.routed_appends import LeaderAppends
+from logmq.protocols.connection import ClientConnection
+from logmq.protocols.detect import Detector
+from logmq.server.connections import Waiting, load_protocols
+from logmq.sources import on_this_thread
+from logmq.storage.local.log import PartitionLog
+
+_KEPT_IN_SETS = (
+    *(Hold, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, sender._Lane),
+    *(ClientConnection, Detector, Waiting, LeaderAppends, service._Connection, PartitionLog),
+)
+"""The classes whose objects the product keeps in sets, whose order would depend on their addresses."""
+
+
+@contextmanager
+def repeatable() -> Iterator[None]:
+    load_protocols()
+    with _numbered_objects(), _without_garbage_collection():
+        yield
+
+
+@contextmanager
+def _numbered_objects() -> Iterator[None]:
+    numbered: dict[int, tuple[int, object]] = {}  # it keeps each object, so that no other gets its address
+
+    def number_of(one: object) -> int:
+        return numbered.setdefault(id(one), (len(numbered), one))[0]
+
+    with ExitStack() as patches:
+        for kind in _KEPT_IN_SETS:
+            patches.enter_context(patch.object(kind, "__hash__", on_this_thread(number_of, otherwise=kind.__hash__)))
+        yield
+
+
+@contextmanager
+def _without_garbage_collection() -> Iterator[None]:
+    """Finalizers would run at moments that depend on what the process has done before."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

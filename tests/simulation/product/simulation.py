@@ -1,0 +1,170 @@
+"""The whole product in virtual time: real brokers, clients and workers, each a party on the simulated network.
+
+    @on_one_broker
+    async def test_a_delayed_job_waits(simulation):
+        mq = simulation.client()
+        ...
+        await asyncio.sleep(3600)             # takes no real time
+        await simulation.hosts[0].cut_power()
+
+Nothing here has threads, so only `AsyncClient` and async tasks work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+from collections.abc import Awaitable, Callable, Iterable
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import h11
+import pytest
+from tests.simulation.disk import PowerCut
+from tests.simulation.interleaving import scheduler
+from tests.simulation.network import Network
+from tests.simulation.parties import Party
+from tests.simulation.product.brokers import PORT, Host, Services, cluster, single_broker
+from tests.simulation.product.repeatability import repeatable
+
+import logmq
+from logmq.api.task_queue.worker import plan_work
+from logmq.api.work.tasks import TaskExecutor
+from logmq.config import Config
+
+_TIME_MAX_S = 100 * 86_400
+
+
+class Response(NamedTuple):
+    status: int
+    json: Any
+
+
+class Simulation:
+    """Running brokers, and the means to use and disturb them. The code that gets it runs in the party `test`."""
+
+    def __init__(self, random: Random, hosts: list[Host], network: Network, services: Services) -> None:
+        self.random = random
+        self.hosts = hosts
+        self.network = network
+        self.services = services
+        self._loop = asyncio.get_running_loop()
+        self._clients: list[logmq.AsyncClient] = []
+
+    @property
+    def now_s(self) -> float:
+        """The true time since the start."""
+        return self._loop.time()
+
+    def skip(self, seconds: float) -> None:
+        """Let time pass in which nothing runs, as if all machines were suspended. Use it for days and weeks."""
+        self._loop.skip(seconds)
+
+    def party(self, name: str, wrong_by_s: float = 0) -> Party:
+        return Party(name, wrong_by_s=wrong_by_s, uptime_s=self.random.uniform(0, 1000))
+
+    def client(self, **options: Any) -> logmq.AsyncClient:
+        """A client of the brokers. It belongs to the party that first uses it."""
+        client = logmq.AsyncClient([f"{host.name}:{PORT}" for host in self.hosts], **options)
+        self._clients.append(client)  # or the garbage collector would close it, at a moment that no seed decides
+        return client
+
+    async def work(self, mq: logmq.AsyncClient, queues: Iterable[str] | None = None, **options: Any) -> None:
+        """`mq.work`, with its dispatcher on this event loop, and without the threads for schedules and outboxes."""
+        work = plan_work(mq._tasks, None, None, queues, options)
+        for topic in work.options.plan.topics:
+            await mq._tasks.prepare_async(mq._session(), topic)
+
+        async def run_task(job: Any) -> None:
+            if (running := work.handler(job)) is not None:
+                await running
+
+        await TaskExecutor(run_task, work.options, mq._session).run()
+
+    async def http(self, method: str, target: str, body: Any = None) -> Response:
+        """Make a request to any of the brokers, on a connection of its own. Raises: ConnectionError."""
+        content = b"" if body is None else json.dumps(body).encode()
+        headers = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": str(len(content))}
+        http = h11.Connection(h11.CLIENT)
+        request = h11.Request(method=method, target=target, headers=list(headers.items()))
+
+        reader, writer = await asyncio.open_connection(self.random.choice(self.hosts).name, PORT)
+        try:
+            writer.write(http.send(request) + http.send(h11.Data(content)))
+            return await _read_response(http, reader)
+        finally:
+            writer.close()
+
+
+async def _read_response(http: h11.Connection, reader: asyncio.StreamReader) -> Response:
+    status, content = 0, b""
+    while not isinstance(event := http.next_event(), h11.EndOfMessage):
+        if isinstance(event, h11.Response):
+            status = event.status_code
+        elif isinstance(event, h11.Data):
+            content += event.data
+        elif data := await reader.read(1 << 20):
+            http.receive_data(data)
+        else:
+            raise ConnectionResetError("the connection ended before the response")
+    return Response(status, json.loads(content) if content else None)
+
+
+def simulate(
+    main: Callable[[Simulation], Awaitable[None]],
+    random: Random,
+    directory: Path,
+    *,
+    broker_count: int = 1,
+    config: Config | None = None,
+    skew_s: float = 0,
+) -> None:
+    """Start one broker or a cluster, and run `main`. The brokers' clocks differ by up to `skew_s`."""
+    services = Services(random)
+    config = config or Config()
+
+    async def run() -> None:
+        network = Network(random)
+        if broker_count == 1:
+            hosts = single_broker(network, config, random, skew_s, directory)
+        else:
+            hosts = cluster(network, config, random, skew_s, broker_count)
+        simulation = Simulation(random, hosts, network, services)
+
+        async with asyncio.timeout(_TIME_MAX_S):
+            for host in hosts:
+                await host.start()
+            await simulation.party("test").start(main(simulation))
+
+    with services.in_use(), repeatable():
+        scheduler.run(run(), random, expected=PowerCut)
+    assert services.world.violations == []
+
+
+def _on(*broker_counts: Any) -> Callable[..., Any]:
+    def decorate(test: Callable[..., Awaitable[None]] | None = None, **settings: Any) -> Any:
+        if test is None:
+            return lambda test: decorate(test, **settings)
+
+        def run(broker_count: int, tmp_path: Path, **fixtures: Any) -> None:
+            def main(simulation: Simulation) -> Awaitable[None]:
+                return test(simulation, **fixtures)
+
+            simulate(main, Random(1), tmp_path, broker_count=broker_count, config=Config(**settings))
+
+        names = ["broker_count", "tmp_path", *list(inspect.signature(test).parameters)[1:]]
+        run.__signature__ = inspect.Signature(
+            [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
+        )
+        run.__name__, run.__doc__ = test.__name__, test.__doc__
+        return pytest.mark.parametrize("broker_count", broker_counts)(run)
+
+    return decorate
+
+
+on_one_broker = _on(pytest.param(1, id="single"))
+"""Makes a test of a coroutine function that takes a `Simulation`. Its keyword arguments are the brokers' settings."""
+on_a_cluster = _on(pytest.param(3, id="cluster"))
+on_both_engines = _on(pytest.param(1, id="single"), pytest.param(3, id="cluster"))

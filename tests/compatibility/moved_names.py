@@ -20,7 +20,14 @@ PUBLIC_MODULES = ("logmq", "logmq.celery", "logmq.client", "logmq.django", "logm
 
 def update_imports(path: Path) -> None:
     """Rewrite a file's imports. A name that is gone is left out, so that only the tests that use it fail."""
-    source = path.read_text()
+    path.write_text(_with_updated_imports(path.read_text()))
+
+
+@cache  # releases have many files in common
+def _with_updated_imports(source: str) -> str:
+    if "from logmq." not in source:
+        return source
+
     lines = source.split("\n")
     for node in reversed(ast.parse(source).body):
         if isinstance(node, ast.ImportFrom) and node.module.startswith("logmq.") and node.module not in PUBLIC_MODULES:
@@ -28,7 +35,7 @@ def update_imports(path: Path) -> None:
             lines[node.lineno - 1 : node.end_lineno] = [
                 f"from {home} import {name}" for name, home in homes.items() if home
             ]
-    path.write_text("\n".join(lines))
+    return "\n".join(lines)
 
 
 @cache

@@ -3,8 +3,9 @@
     python -m tests.compatibility.previous_release [--commit COMMIT] [-- PYTEST_ARGUMENTS]
 
 The releases are those whose headings in CHANGELOG.md name a commit, down to `OLDEST`. All tests of the newest one
-run. Of each older one, those run that later releases have changed or deleted: a test that was adapted to a break would
-otherwise never fail again. With `--commit`, all tests of that release run.
+run, except in files that today's checkout has too, with all that they use (`unchanged_files.py`): the other targets of
+CI run those. Of each older release, the tests run that later ones have changed or deleted: a test that was adapted to a
+break would otherwise never fail again. With `--commit`, all tests of that release run.
 
 A test may fail only if `differences.toml` gives the reason.
 """
@@ -13,12 +14,14 @@ from __future__ import annotations
 
 import argparse
 import ast
+import gc
 import re
 import shutil
 import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
+from functools import cache
 from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,6 +29,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from tests.compatibility import differences
 from tests.compatibility.moved_names import update_imports
+from tests.compatibility.unchanged_files import Comparison
 from tests.needs import ROOT, why_missing
 
 OLDEST = "a832b4db"
@@ -57,13 +61,13 @@ def check_out_with_todays_source(commit: str, directory: Path) -> None:
     with tarfile.open(fileobj=BytesIO(archive)) as files:
         files.extractall(directory, filter="data")
     (directory / "src").symlink_to(ROOT / "src")
+    shutil.copy(ROOT / "tests" / "quick_processes.py", directory / "tests")  # it preloads today's modules
 
 
 def adapt(commit: str, directory: Path) -> list[str]:
     """Make the checked-out tests fit today's internals, and return the tests and files to leave out."""
     for path in (directory / "tests").rglob("*.py"):
         update_imports(path)
-    shutil.copy(ROOT / "tests" / "quick_processes.py", directory / "tests")  # it preloads today's modules
     return differences.allow(commit, directory)
 
 
@@ -72,14 +76,31 @@ def tests_in(directory: Path) -> Iterator[tuple[str, str]]:
     for part in PUBLIC_BEHAVIOUR:
         top = directory / part
         for path in [top] if top.is_file() else sorted(top.rglob("*.py")):
-            module = ast.parse(path.read_text())
-            for node in ast.walk(module):
-                if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) or not node.name.startswith("test_"):
-                    continue
-                body = node.body[1:] if ast.get_docstring(node) else node.body
-                code = "\n".join(map(ast.unparse, [*node.decorator_list, *body]))
-                is_collected = path.name.startswith("test_") and node in module.body  # Django's cases are not
-                yield f"{path.relative_to(directory)}::{node.name}" if is_collected else part, code
+            for name, is_top_level, code in _test_functions(path.read_text()):
+                is_collected = path.name.startswith("test_") and is_top_level  # Django's cases are not
+                yield f"{path.relative_to(directory)}::{name}" if is_collected else part, code
+
+
+@cache  # releases have many files in common
+def _test_functions(source: str) -> list[tuple[str, bool, str]]:
+    """For each test in a module, its name, whether it is at the top level, and its code without the docstring."""
+    module = ast.parse(source)
+    functions = []
+    for node in ast.walk(module):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith("test_"):
+            body = node.body[1:] if ast.get_docstring(node) else node.body
+            code = "\n".join(map(ast.unparse, [*node.decorator_list, *body]))
+            functions.append((node.name, node in module.body, code))
+    return functions
+
+
+def public_test_files(directory: Path) -> list[Path]:
+    """The files in which pytest finds the tests of public behaviour, relative to the checkout."""
+    files = []
+    for part in PUBLIC_BEHAVIOUR:
+        top = directory / part
+        files += [top] if top.is_file() else sorted([*top.rglob("test_*.py"), *top.rglob("*_test.py")])
+    return [path.relative_to(directory) for path in files]
 
 
 def removed_names(directory: Path) -> set[str]:
@@ -95,16 +116,22 @@ def removed_names(directory: Path) -> set[str]:
     return names_in(directory) - names_in(ROOT)
 
 
-def run(commit: str, covered: set[str], pytest_arguments: list[str]) -> bool:
-    """Run the tests of a release whose code is not in `covered`, and add their code. Returns whether they pass."""
+def run(commit: str, covered: set[str], pytest_arguments: list[str], *, everything: bool) -> bool:
+    """Run the tests of a release that CI does not run anyway, or else `everything`. Returns whether they pass.
+
+    `covered` has the code of the tests of all later releases, and gains that of this release.
+    """
     with TemporaryDirectory(prefix="logmq-release-") as name:
         directory = Path(name)
         check_out_with_todays_source(commit, directory)
         tests = list(tests_in(directory))
-        if covered:
+        if everything:
+            selected = [part for part in PUBLIC_BEHAVIOUR if (directory / part).exists()]
+        elif covered:
             selected = sorted({test for test, code in tests if code not in covered})
         else:
-            selected = [part for part in PUBLIC_BEHAVIOUR if (directory / part).exists()]
+            comparison = Comparison(directory, ROOT)
+            selected = [str(path) for path in public_test_files(directory) if not comparison.is_unchanged(path)]
         covered.update(code for _, code in tests)
 
         print(f"Tests of release {commit}", flush=True)
@@ -114,6 +141,7 @@ def run(commit: str, covered: set[str], pytest_arguments: list[str]) -> bool:
         excused = adapt(commit, directory)
         selected = [test for test in selected if test.partition("::")[0] not in excused]
         if not selected:
+            print("None differs from those that are run anyway.", flush=True)
             return True
         command = [sys.executable, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long and not alone"]
         command += [f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in excused]
@@ -130,9 +158,11 @@ def main() -> int:
         print(f"Skipped the tests of earlier releases: {reason}")
         return 0
 
+    gc.disable()  # the syntax trees have no cycles, and searching them for some takes as long as parsing
     covered: set[str] = set()
-    commits = [arguments.commit] if arguments.commit else releases()
-    failed = [commit for commit in commits if not run(commit, covered, arguments.pytest_arguments)]
+    everything = arguments.commit is not None
+    commits = [arguments.commit] if everything else releases()
+    failed = [one for one in commits if not run(one, covered, arguments.pytest_arguments, everything=everything)]
     if failed:
         print(f"Today's code fails tests of: {', '.join(failed)}", file=sys.stderr)
     return 1 if failed else 0

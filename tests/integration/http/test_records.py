@@ -126,8 +126,8 @@ def test_a_long_poll_ends_when_the_broker_stops(tmp_path: Path) -> None:
     assert (answer.status, json.loads(answer.body)["records"]) == (200, [])
 
 
-def test_a_long_poll_is_woken_by_any_protocol(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
-    """A record of a text client ends it."""
+def test_a_long_poll_gets_the_record_of_a_text_client(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+    """That the record wakes it is proved in virtual time, in `tests/simulation/product/test_long_polls.py`."""
     broker.ask(b"PRODUCE %s first" % name.encode())
     target = f"/topics/{name}/records?offset={high_watermark(http, name)}&timeout_ms=60000"
     with RawClient(broker.port) as client:

@@ -208,11 +208,13 @@ async def test_a_long_poll_ends_empty(http: HttpStage) -> None:
     async with running(leaving, make_app(http.context)) as task:
         await eventually(lambda: leaving.taken)
         leaving.go()
+        await eventually(task.done)  # which gives up long before the poll does
         await task
     staying = Client("GET", "/topics/t/records", "offset=latest&timeout_ms=200000")
     async with running(staying, make_app(http.context)) as task:
         await asyncio.sleep(0)
         http.context.stopping.set()
+        await eventually(task.done)
         await task
     assert (staying.status, staying.ended) == (200, True)
     assert not [task for task in asyncio.all_tasks() if "wait" in repr(task.get_coro())]
@@ -225,6 +227,7 @@ async def test_long_poll_fails_if_its_topic_is_deleted(http: HttpStage) -> None:
     async with running(client, make_app(http.context)) as task:
         await eventually(lambda: client.taken)
         await http.broker.drop_topic("t")
+        await eventually(task.done)
         await task
     assert client.status == 404
 

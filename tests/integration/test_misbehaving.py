@@ -1,7 +1,8 @@
 """Clients that misbehave in each protocol while good ones of all three are served: nobody notices, nothing is kept.
 
 What only concerns one protocol stands with it: `test_limits.py` (text), `http/test_malformed.py`,
-`kafka/test_half_sent_requests.py`.
+`kafka/test_half_sent_requests.py`. How long the good clients wait is tested in virtual time, in
+`tests/simulation/product/test_bystanders.py`.
 """
 
 from __future__ import annotations
@@ -18,29 +19,13 @@ import pytest
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
 from tests.integration.line_client import LineClient
+from tests.support.raw_requests import METADATA, OPENINGS, SLOWLY
 from tests.support.waiting import attempts, until
 
 SEED = 99
 _ANSWER_CPU_S_MAX = 5.0
 """How long the broker may work for others while a good client waits. The machine's other work does not count."""
 FLAGS = ["--slow-reader-timeout-ms=1s", "--sync=never"]
-
-METADATA = struct.pack(">ihhih", 18, 3, 1, 7, 4) + b"test" + struct.pack(">i", -1)
-"""Metadata, version 1: all topics."""
-
-
-def fetch(topic: bytes) -> bytes:
-    """Fetch, version 4: a megabyte of partition 0 from its beginning."""
-    head = struct.pack(">hhih", 1, 4, 8, 4) + b"test"
-    body = struct.pack(">iiiibi", -1, 0, 1, 1 << 20, 0, 1) + struct.pack(">h", len(topic)) + topic
-    request = head + body + struct.pack(">iiqi", 1, 0, 0, 1 << 20)
-    return struct.pack(">i", len(request)) + request
-
-
-GET = b"GET /topics/large/records?offset=earliest&count=1000 HTTP/1.1\r\n" + HOST + b"\r\n"
-STREAM = b"GET /topics/large/stream?offset=earliest HTTP/1.1\r\n" + HOST + b"\r\n"
-OPENINGS = {"text": b"CONSUME large 0 1000\n", "kafka": fetch(b"large"), "http": GET, "stream": STREAM}
-"""A request with a large answer in each protocol."""
 
 
 @pytest.fixture(scope="module")
@@ -156,14 +141,6 @@ def test_a_storm_of_connections(broker: BrokerProcess, bystanders: Bystanders) -
             each.result()
     await_descriptors(broker, before)
     assert mark.growth_bytes() < 32 * MIB
-
-
-SLOWLY = {
-    "text": (b"PRODUCE slow hello\n", b"OK "),
-    "kafka": (METADATA, b"\x00\x00"),  # the size of a small answer
-    "http": (b"GET /healthz HTTP/1.1\r\n" + HOST + b"\r\n", b"HTTP/1.1 200"),
-}
-"""A request, and how its answer begins."""
 
 
 @pytest.mark.parametrize(("request_", "answer"), SLOWLY.values(), ids=SLOWLY)

@@ -714,15 +714,16 @@ def test_a_worker_whose_template_is_killed_raises(broker: Broker, name: str, app
 PROGRAMS = """
     logging.disable()
     def handle(job):
-        subprocess.Popen(["sleep", "100"], env={})
+        subprocess.Popen(["sleep", "600"], env={})
         if sys.platform == "linux":
-            subprocess.Popen(["sleep", "100"], start_new_session=True)
-            subprocess.run("sleep 100 &", shell=True, start_new_session=True)
+            subprocess.Popen(["sleep", "600"], start_new_session=True)
+            subprocess.run("sleep 600 &", shell=True, start_new_session=True)
         say("started")
         if job.value == b"crash":
             os._exit(1)
         time.sleep(600)
 """
+"""Its programs sleep for longer than `lines_of` waits, so that one that survives fails the test."""
 
 
 @pytest.mark.parametrize("method", METHODS)

@@ -29,7 +29,7 @@ from logmq.broker.queues.stored_ends import Enqueued, Messages, StoredEnd, ends_
 from logmq.broker.queues.task_counts import TaskCounts
 from logmq.broker.queues.values import RESULTS_LOG, JobEnd, JobResult
 from logmq.errors import Damaged, LogMQError, TopicExists, UnknownTopic
-from logmq.limits import JOB_RESULT_SIZE_MAX, JOB_RESULTS_UNMOVED_SIZE, KIB, MIB, QUEUE_RETRY_S
+from logmq.limits import JOB_RESULT_SIZE_MAX, JOB_RESULTS_UNMOVED_SIZE, KIB, MIB, QUEUE_RETRY_S, RETAINED_SEGMENTS
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord, batch_of, encode, encode_fields
 from logmq.storage.calls import all_stored, wait_for_capacity
@@ -48,8 +48,8 @@ _MOVE_SIZE = 2 * MIB
 _MOVE_COUNT = 6_000
 _JOBS_PER_TURN = 500
 _LETTERS_AT_ONCE = 50
-_HOLD_STEP_MS = 3_600_000
-"""A hold is stored in Meta, so it moves on only this often."""
+_HOLD_STEP_MAX_MS = 3_600_000
+"""A hold is stored in Meta, so it moves on in steps. With a short retention, a step is about one segment."""
 _PROBLEM = "results"
 _FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
 
@@ -272,10 +272,13 @@ class Results:
         if enqueued_ms == NEVER or self._name not in self._logs.topics.by_name:
             self.hold = {}
             return
-        time_ms = max(0, enqueued_ms - self._queue.settings.result_retention_ms)
+        retention_ms = self._queue.settings.result_retention_ms
+        time_ms = max(0, enqueued_ms - retention_ms)
+        step_ms = min(_HOLD_STEP_MAX_MS, retention_ms // RETAINED_SEGMENTS)
+
         partition = TopicPartition(self._name, 0)
         await self._logs.refresh_bounds([partition])
-        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % _HOLD_STEP_MS)
+        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % step_ms)
         self.hold = {self._name: {0: offset}}
 
     async def adopt_retention(self) -> None:

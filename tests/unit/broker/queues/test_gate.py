@@ -147,6 +147,24 @@ async def test_a_parent_is_found_if_retention_has_deleted_its_message_to_make_ro
 
 
 @on_one_broker
+async def test_results_expire_although_some_job_always_has_parents(rig: SingleRig) -> None:
+    """Their hold follows the oldest such job closely, so a short retention does not pile up an hour of segments."""
+    await prepare(rig, queue_result_retention_ms="20s")
+    await rig.send(call(1), delay="10s")
+    await rig.send(call(2), after=uuid(1))
+    for parent in range(3, 60, 2):
+        await rig.send(call(parent), delay="20s")
+        await rig.send(call(parent + 1), after=uuid(parent))
+        await rig.maintain(10)
+        for _ in range(2):
+            await rig.ack(*await rig.take(100, wait_ms=500))
+
+    bounds = rig.broker.records.bounds(TopicPartition(results.results_topic(GROUP, TOPIC), 0))
+    assert bounds.high_watermark > 50
+    assert bounds.high_watermark - bounds.log_start_offset <= 14
+
+
+@on_one_broker
 async def test_a_late_copy_of_an_earlier_record_does_not_hide_the_end_of_a_parent(rig: Rig) -> None:
     """A broker that has been replaced may still have been storing it."""
     await prepare(rig)

@@ -10,15 +10,17 @@ import logging
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from random import Random
-from threading import Event, Thread
+from threading import Event, Lock, Thread
 from time import monotonic
 
 import confluent_kafka
-from tests.integration.broker import MIB, BrokerProcess
+from tests.faults.resources import Sample, sample
+from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
+from tests.support.exposition import Exposition
 from tests.support.group_members import leave
+from tests.support.waiting import until
 
 FLAGS = [
     "--segment-size-bytes=256KiB",
@@ -28,19 +30,45 @@ FLAGS = [
     "--journal-file-size-bytes=8MiB",
     "--producer-id-expiration-ms=1m",
 ]
+_CHECKPOINTS_MIN = 8
+"""Enough for a broker that added a journal file at each one to get too many, even if every other one is for erasure."""
 _SILENT = logging.getLogger("silenced clients of the soak")
 _SILENT.addHandler(logging.NullHandler())
 _SILENT.propagate = False
 
 
-@dataclass(frozen=True, slots=True)
-class Sample:
-    """The broker's use of resources at one moment."""
+class JournalBudget:
+    """Makes producers wait for checkpoints, so that the size of the journal does not depend on how quick those are.
 
-    memory_bytes: int
-    descriptors: int
-    disk_bytes: int
-    """Without the journal, which may get another file at any time, up to a limit."""
+    A checkpoint begins within each `_SIZE` bytes, so less than a file is written from one to the next.
+    """
+
+    _SIZE = 3 * MIB
+    _OVERHEAD = 1 * KIB
+    """For the heads of a request's commits, and for those of the clients that send no messages."""
+
+    def __init__(self, broker: BrokerProcess, stopping: Event) -> None:
+        self._broker = broker
+        self._stopping = stopping
+        self._lock = Lock()
+        self._spent = 0
+        self._checkpoints = checkpoint_count(broker)
+
+    def spend(self, size: int) -> None:
+        """Wait until so many bytes may be sent."""
+        with self._lock:
+            if self._spent + size > self._SIZE:
+                wanted = self._checkpoints + 2  # the first may have been in progress already
+                until(lambda: self._stopping.is_set() or checkpoint_count(self._broker) >= wanted, pause_s=0.1)
+                self._checkpoints = checkpoint_count(self._broker)
+                self._spent = 0
+            self._spent += size + self._OVERHEAD
+
+
+def checkpoint_count(broker: BrokerProcess) -> int:
+    """How many checkpoints the broker has written."""
+    with RawClient(broker.port) as client:
+        return int(Exposition(client.get("/metrics").body.decode()).value("logmq_checkpoints_total"))
 
 
 class Soak:
@@ -50,6 +78,7 @@ class Soak:
         self._broker = broker
         self._rng = Random(seed)
         self._stopping = Event()
+        self._budget = JournalBudget(broker, self._stopping)
         self.visits: Counter[str] = Counter()
         self.errors: list[BaseException] = []
         kinds: list[Callable[[], None]] = [
@@ -82,9 +111,11 @@ class Soak:
     def _produce_text(self) -> None:
         """Send pipelined messages; sometimes reset the connection afterwards."""
         with self._broker.client() as client:
-            until = self._a_while()
-            while monotonic() < until and self._pause(0.02):
-                client.send(b"PRODUCE text %b\n" % (b"x" * self._rng.choice((10, 100, 2_000))) * 20)
+            end_s = self._a_while()
+            while monotonic() < end_s and self._pause(0.02):
+                commands = b"PRODUCE text %b\n" % (b"x" * self._rng.choice((10, 100, 2_000))) * 20
+                self._budget.spend(len(commands))
+                client.send(commands)
                 assert all(line.startswith(b"OK ") for line in client.lines(20))
             if self._rng.random() < 0.3:
                 client.reset()
@@ -92,8 +123,8 @@ class Soak:
     def _follow_text(self) -> None:
         with self._broker.client() as client:
             client.send(b"FOLLOW text latest\n")
-            until = self._a_while()
-            while monotonic() < until and self._pause(0.05):
+            end_s = self._a_while()
+            while monotonic() < end_s and self._pause(0.05):
                 client.take()
             client.reset()
 
@@ -113,8 +144,9 @@ class Soak:
         producer = confluent_kafka.Producer(
             self._kafka(**{"enable.idempotence": self._rng.random() < 0.5, "compression.type": "lz4", "linger.ms": 5})
         )
-        until = self._a_while()
-        while monotonic() < until and self._pause(0.02):
+        end_s = self._a_while()
+        while monotonic() < end_s and self._pause(0.02):
+            self._budget.spend(2 * KIB)  # once they are compressed
             for _ in range(20):
                 producer.produce("kafka", b"x" * 500, on_delivery=lambda error, _: errors.append(error))
             producer.poll(0)
@@ -126,8 +158,8 @@ class Soak:
         settings = {"group.id": name, "auto.offset.reset": "latest", "session.timeout.ms": 6000}
         consumer = confluent_kafka.Consumer(self._kafka(**settings))
         consumer.subscribe(["kafka"])
-        until = self._a_while() + 1.0
-        while monotonic() < until and self._pause(0.02):
+        end_s = self._a_while() + 1.0
+        while monotonic() < end_s and self._pause(0.02):
             consumer.consume(200, timeout=0)
         leave(consumer)
 
@@ -135,10 +167,11 @@ class Soak:
 
     def _post(self) -> None:
         with RawClient(self._broker.port) as client:
-            until = self._a_while()
+            end_s = self._a_while()
             body = b'{"records": [%b]}' % b", ".join([b'{"value": "%b"}' % (b"x" * 300)] * 10)
             head = b"POST /topics/http/records HTTP/1.1\r\n" + HOST + b"Content-Type: application/json\r\n"
-            while monotonic() < until and self._pause(0.05):
+            while monotonic() < end_s and self._pause(0.05):
+                self._budget.spend(len(body))
                 assert client.ask(head + b"Content-Length: %d\r\n\r\n" % len(body) + body).status == 200
                 assert client.get("/topics/http/records?offset=-10&count=10").status == 200
                 assert client.get("/topics").status == 200
@@ -147,30 +180,26 @@ class Soak:
         """Read Server-Sent Events, and disconnect in the middle."""
         with RawClient(self._broker.port) as client:
             client.send(b"GET /topics/http/stream?offset=latest HTTP/1.1\r\n" + HOST + b"\r\n")
-            until = self._a_while()
+            end_s = self._a_while()
             client.socket.settimeout(0.05)
-            while monotonic() < until and not self._stopping.is_set():
+            while monotonic() < end_s and not self._stopping.is_set():
                 with suppress(TimeoutError):
                     client.socket.recv(1 << 16)
 
     # -- what it takes -----------------------------------------------------------------------------------------------
 
-    def sample(self) -> Sample:
-        """The broker's current use of resources."""
-        files = [file for file in self._broker.data_dir.iterdir() if not file.match("journal.*")]
-        disk_bytes = 0
-        for file in files:
-            with suppress(FileNotFoundError):  # retention is at work
-                disk_bytes += file.stat().st_size
-        return Sample(self._broker.memory_bytes(), self._broker.descriptor_count(), disk_bytes)
-
     def run(self, duration_s: float, interval_s: float) -> list[Sample]:
-        """Let clients come and go for some time; returns the samples. Raises: any error of a client."""
+        """Let clients come and go for some time and some checkpoints; returns the samples.
+
+        Raises: any error of a client.
+        """
         samples = []
-        until = monotonic() + duration_s
+        end_s = monotonic() + duration_s
         try:
-            while monotonic() < until and self._pause(interval_s):
-                samples.append(self.sample())
+            while self._pause(interval_s):
+                samples.append(sample(self._broker))
+                if monotonic() >= end_s and checkpoint_count(self._broker) >= _CHECKPOINTS_MIN:
+                    break
         finally:
             self.stop()
         if self.errors:
@@ -182,30 +211,3 @@ class Soak:
         self._stopping.set()
         for thread in self._threads:
             thread.join()
-
-
-def growth(samples: list[Sample]) -> Sample:
-    """How much the maximum of the last third exceeds that of the middle third."""
-    third = len(samples) // 3
-    before, after = _most(samples[third : 2 * third]), _most(samples[2 * third :])
-    print(f"the most of the second third: {_shown(before)}\nthe most of the last third: {_shown(after)}")
-    return Sample(
-        after.memory_bytes - before.memory_bytes,
-        after.descriptors - before.descriptors,
-        after.disk_bytes - before.disk_bytes,
-    )
-
-
-def _most(samples: list[Sample]) -> Sample:
-    return Sample(
-        max(sample.memory_bytes for sample in samples),
-        max(sample.descriptors for sample in samples),
-        max(sample.disk_bytes for sample in samples),
-    )
-
-
-def _shown(sample: Sample) -> str:
-    return (
-        f"{sample.memory_bytes / MIB:.1f} MiB of memory, {sample.descriptors} descriptors, "
-        f"{sample.disk_bytes / MIB:.1f} MiB of disk"
-    )

@@ -5,10 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.faults.soak import FLAGS, Soak, growth
+from tests.faults.resources import JOURNAL_COUNT_MAX, growth, most
+from tests.faults.soak import FLAGS, Soak
 from tests.integration.broker import MIB, BrokerProcess
-
-from logmq.limits import JOURNAL_FILE_COUNT_MAX
 
 SEED = 1729
 
@@ -17,13 +16,14 @@ def soak(data_dir: Path, duration_s: float, interval_s: float, memory_growth_max
     print(f"seed {SEED}")
     with BrokerProcess(data_dir, *FLAGS) as broker:
         clients = Soak(broker, SEED)
-        grown = growth(clients.run(duration_s, interval_s))
+        samples = clients.run(duration_s, interval_s)
+        grown = growth(samples)
         print(f"{duration_s:.0f} s, visits: {dict(clients.visits)}")
         assert len(clients.visits) == 7, "some kind of client never came"
         assert grown.memory_bytes < memory_growth_max
-        assert grown.descriptors < 40
+        assert grown.open_files.total() < 40
         assert grown.disk_bytes < 8 * MIB
-        assert sum(file.stat().st_size for file in data_dir.glob("journal.*")) <= JOURNAL_FILE_COUNT_MAX * 8 * MIB
+        assert most(samples).journal_bytes <= JOURNAL_COUNT_MAX * 8 * MIB
         warnings = [record for record in broker.output.records() if record["level"] in {"error", "critical"}]
         assert warnings == []
 

@@ -131,19 +131,33 @@ clean: ## Remove what was built, never ./data
 	rm -rf $(VENV) dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache console/node_modules console/openapi/node_modules
 	find src tests bench -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# The stamp files record which dependencies are installed, so pip runs again only when their lists have changed. The package
-# is installed in editable mode, so changes to the sources take effect at once. The pip that comes with Python 3.11 takes twice
-# as long as a current one for the many packages of the extras, and most of their modules are never imported, so not compiled.
+# The stamp files record which dependencies are installed, so they are installed again only when their lists have changed. The package
+# is installed in editable mode, so changes to the sources take effect at once.
 $(VENV)/.installed: EXTRAS := [registry]
 $(VENV)/.installed-dev: EXTRAS := [dev]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
 $(VENV)/.installed-dev $(VENV)/.installed-bench: requirements-dev.txt
 
-$(VENV)/.installed $(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
+PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+LOCKED := --constraint requirements-dev.txt
+
+$(VENV)/.installed: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
-	@$(if $(findstring dev,$(EXTRAS)),$(BIN)/python -m pip install --quiet --no-compile --upgrade pip)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check \
-		$(if $(findstring dev,$(EXTRAS)),--no-compile --constraint requirements-dev.txt) --editable '.$(EXTRAS)'
+	@$(PIP_INSTALL) --editable '.$(EXTRAS)'
+	@touch $@
+
+# uv installs the many packages of the extras in a third of pip's time. It does not read pip's settings, so pip does the work if
+# these name an index, or if uv fails. The pip that comes with Python 3.11 takes twice as long as a current one. Most modules
+# of these packages are never imported, so none is compiled.
+$(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
+	@echo "Installing LogMQ into $(VENV)"
+	@if $(BIN)/python -m pip config list | grep -q index || ! { \
+		$(PIP_INSTALL) $(LOCKED) uv && \
+		$(BIN)/python -m uv pip install --quiet --python $(BIN)/python $(LOCKED) --editable '.$(EXTRAS)'; \
+	}; then \
+		$(PIP_INSTALL) --no-compile --upgrade pip && \
+		$(PIP_INSTALL) --no-compile $(LOCKED) --editable '.$(EXTRAS)'; \
+	fi
 	@touch $@
 
 # Also runs if the interpreter of an old environment no longer exists, because the link to it is then broken.

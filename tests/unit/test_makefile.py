@@ -22,7 +22,11 @@ TOOLS = ("logmq", "ruff", "mypy", "lint-imports", "mkdocs")
 # A tool writes its name and arguments to $LOG, and fails if $FAIL names it.
 TOOL = """#!/bin/sh
 echo "$(basename "$0") $*" >>"$LOG"
-case "$*" in *pytest*) echo "3 passed in 0.01s" ;; esac
+case "$*" in
+    *pytest*) echo "3 passed in 0.01s" ;;
+    *"pip config list") echo "$PIP_SETTINGS" ;;
+    "-m uv "*) [ "$FAIL" != uv ] || exit 1 ;;
+esac
 [ "$(basename "$0")" != "$FAIL" ] || exit "${STATUS:-1}"
 """
 
@@ -162,17 +166,33 @@ def test_test_runs_every_check(checkout: Checkout) -> None:
     """`make test` installs the locked versions, and runs the lint and the quick tests."""
     done = checkout.make("test")
     assert done.returncode == 0, done.stderr
-    _, upgrade, install, *calls = checkout.calls()
-    assert upgrade.endswith("--upgrade pip") and install.endswith("--constraint requirements-dev.txt --editable .[dev]")
+    _, _, installer, install, *calls = checkout.calls()
+    assert installer.endswith("--constraint requirements-dev.txt uv") and install.startswith("python -m uv pip install")
+    assert install.endswith("--constraint requirements-dev.txt --editable .[dev]")
     lint = {"ruff check .", "ruff format --check .", "mypy ", "lint-imports ", "python -m tests.lint.private_names"}
     (tests,) = [call for call in calls if call not in lint]
     assert lint < set(calls)
     assert tests.startswith("python -m pytest") and tests.endswith("-m not long --part=quick")
 
 
+@pytest.mark.parametrize("variables", [{"FAIL": "uv"}, {"PIP_SETTINGS": "global.index-url='https://mirror.example'"}])
+def test_pip_installs_if_uv_cannot(checkout: Checkout, variables: dict[str, str]) -> None:
+    """uv is not even tried if pip has an index of its own, which uv would bypass."""
+    assert checkout.make("lint-style", variables=variables).returncode == 0
+    *before, upgrade, install, _ = checkout.calls()
+    assert upgrade.endswith("--upgrade pip") and install.startswith("python -m pip install")
+    assert install.endswith("--constraint requirements-dev.txt --editable .[dev]")
+    assert any("uv" in call.split() for call in before) == ("FAIL" in variables)
+
+
+def test_a_failed_installation_of_the_tools_leaves_no_stamp(checkout: Checkout) -> None:
+    assert checkout.make("lint-style", variables={"FAIL": "python"}).returncode != 0
+    assert not (checkout.path / ".venv" / ".installed-dev").exists()
+
+
 def test_test_extra_runs_all_its_parts_even_if_one_fails(checkout: Checkout) -> None:
     assert checkout.make("test-extra", variables={"FAIL": "mkdocs"}).returncode != 0
-    docs, alone, slow, previous, lowest, newest = checkout.calls()[3:]
+    docs, alone, slow, previous, lowest, newest = checkout.calls()[4:]
     assert docs == "mkdocs build"
     assert alone.endswith("-m not long and alone")
     assert slow.endswith("-m not long and not alone --part=extra")
@@ -243,7 +263,7 @@ def test_help_lists_every_target(checkout: Checkout) -> None:
     assert all(f"make {target}" in shown for target in public)
 
 
-APT = '#!/bin/sh\necho "apt-get $*" >>"$LOG"\n'
+APT = '#!/bin/sh\necho "apt-get $*" >>"$LOG"\ncase " $* " in *" $FAIL "*) exit 100 ;; esac\n'
 PROGRAM_OF_PACKAGE = {
     "netcat-openbsd": "nc",
     "curl": "curl",
@@ -294,6 +314,10 @@ def ci_programs(checkout: Checkout, uid: int, missing: set[str]) -> dict[str, st
     return {"PATH": str(path), "KAFKA_CLIENTS_DIR": str(clients)}
 
 
+def packages_by_call(calls: list[str]) -> list[str]:
+    return [call.partition("--no-install-recommends ")[2] for call in calls if " install " in call]
+
+
 @pytest.mark.needs("bash")
 def test_ci_runs_make_test(checkout: Checkout) -> None:
     """With everything there, .ci/run calls `make test` on a bare machine, and then `make test-extra`."""
@@ -314,8 +338,16 @@ def test_ci_installs_what_is_missing(checkout: Checkout) -> None:
     """As root, only the missing packages are installed."""
     checkout.run(".ci/run", variables=ci_programs(checkout, 0, {"strace", "tmux"}))
     calls = checkout.calls()
-    assert [call.split()[-1] for call in calls if " install " in call] == ["strace", "tmux"]
+    assert packages_by_call(calls) == ["strace tmux"]
     assert calls[-1] == "make test-extra"
+
+
+@pytest.mark.needs("bash")
+def test_ci_installs_the_other_packages_if_one_cannot_be_had(checkout: Checkout) -> None:
+    done = checkout.run(".ci/run", variables=ci_programs(checkout, 0, {"strace", "tmux"}) | {"FAIL": "strace"})
+    assert done.returncode == 0
+    assert "Could not install strace" in done.stderr
+    assert packages_by_call(checkout.calls()) == ["strace tmux", "strace", "tmux"]
 
 
 @pytest.mark.needs("bash")

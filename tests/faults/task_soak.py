@@ -90,6 +90,10 @@ class TaskSoak:
             if topic.startswith(("dlq.", "results.")):
                 mq.alter_topic(topic, settings={"retention.ms": f"{seconds:.0f}s"})
 
+    def drop_holds(self) -> None:
+        """Let retention delete finished jobs now. By itself, the broker moves its holds only every ten seconds."""
+        mq.queue(GROUP, topic_of("default")).configure(hold_retention=False)
+
     def run_round(self, number: int, *, restarts_worker: bool) -> None:
         """Run all scenarios at once. Raises: the error of any of them."""
         scenarios = [

@@ -78,6 +78,7 @@ def test_a_short_soak_with_tasks_leaves_nothing_open(broker: BrokerProcess, tmp_
         soak.run_round(1, restarts_worker=True)
         soak.finish()
         soak.keep_for(1)
+        soak.drop_holds()
 
     wait_for_rest(broker, unused, warm)
     assert broker.memory_bytes() - warm.memory_bytes < 16 * MIB

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import tarfile
+from functools import cache
 from io import BytesIO
 from pathlib import Path
 
@@ -22,10 +23,16 @@ WITHOUT_RECORDS = "23754b51d334c77c1c1f3a73ad4d963da2c5c0bf"
 
 
 @pytest.fixture(params=EARLIER, ids=lambda commit: commit[:8])
-def earlier(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
+def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The variables that make a broker one of the earlier version."""
-    command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{request.param}:src"]
+    return {"PYTHONPATH": str(_sources_of(request.param, tmp_path_factory.getbasetemp()))}
+
+
+@cache  # compiling them takes seconds, so all tests of a process share one copy
+def _sources_of(commit: str, parent: Path) -> Path:
+    directory = parent / f"release-{commit}"
+    command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{commit}:src"]
     archive = subprocess.run(command, capture_output=True, check=True).stdout
     with tarfile.open(fileobj=BytesIO(archive)) as sources:
-        sources.extractall(tmp_path / "earlier", filter="data")
-    return {"PYTHONPATH": str(tmp_path / "earlier")}
+        sources.extractall(directory, filter="data")
+    return directory

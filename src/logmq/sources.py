@@ -20,7 +20,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RANDOM = Random()
-"""For jitter and lock tokens. It is not the generator of the module `random`, which the program may have seeded."""
+"""For jitter and lock tokens. A simulation seeds it; a program that seeds the module `random` does not."""
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=RANDOM.seed)  # forked processes must not all draw the same numbers
 
@@ -39,7 +39,7 @@ def uuid4() -> UUID:
 
 @contextmanager
 def simulated(clock: Clock, random: Random) -> Iterator[None]:
-    """Within this block, LogMQ reads `clock` on the calling thread, and draws its random values from `random`.
+    """Within this block, LogMQ reads `clock` on the calling thread, and draws its ids from `random`.
 
     Other threads, such as those of an embedded broker, keep the machine's clock.
     """
@@ -49,12 +49,10 @@ def simulated(clock: Clock, random: Random) -> Iterator[None]:
     SYSTEM_CLOCK.now_ms = on_this_thread(clock.now_ms, otherwise=SYSTEM_CLOCK.now_ms)
     SYSTEM_CLOCK.monotonic = on_this_thread(clock.monotonic, otherwise=SYSTEM_CLOCK.monotonic)
     _draw_bytes = on_this_thread(random.randbytes, otherwise=_draw_bytes)
-    RANDOM.seed(repr(random.getstate()))
     try:
         yield
     finally:
         SYSTEM_CLOCK.now_ms, SYSTEM_CLOCK.monotonic, _draw_bytes = earlier
-        RANDOM.seed()
 
 
 def on_this_thread(function: Callable[P, T], *, otherwise: Callable[P, T]) -> Callable[P, T]:

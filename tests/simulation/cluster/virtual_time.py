@@ -12,6 +12,9 @@ T = TypeVar("T")
 
 _LAST_TURNS = 10
 """Turns of the loop for cancelled tasks to end; nested task groups need several."""
+_BUSY_TURNS_MAX = 1000
+_BUSY_TURN_S = 0.001
+"""After so many turns without a pause, each takes this long. anyio spins until a cancelled task's timer has fired."""
 
 
 class _Selector(selectors.SelectSelector):
@@ -20,11 +23,13 @@ class _Selector(selectors.SelectSelector):
     def __init__(self) -> None:
         super().__init__()
         self.now = 0.0
+        self._busy_turns = 0
 
     def select(self, timeout: float | None = None) -> list[Any]:
         if timeout is None:
             raise RuntimeError("nothing will ever happen: every task waits for another")
-        self.now += max(0.0, timeout)
+        self._busy_turns = 0 if timeout > 0 else self._busy_turns + 1
+        self.now += max(0.0, timeout) if self._busy_turns < _BUSY_TURNS_MAX else _BUSY_TURN_S
         return []
 
 

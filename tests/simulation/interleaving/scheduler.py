@@ -31,6 +31,8 @@ class ShufflingLoop(PartyLoop):
     def __init__(self, random: Random) -> None:
         super().__init__()
         self.random = random
+        self.disk_delay_s = 0.0
+        """How much longer each commit of the local engine takes."""
         self._delay_probability = random.choice([0.05, 0.2, 0.5])
         self._started: WeakSet[asyncio.Task[Any]] = WeakSet()
 
@@ -68,11 +70,11 @@ class _LoopCommitter(Committer):
 
     def _may_commit_here(self, items: list[Any]) -> bool:
         self._average_s = self._loop.random.choice([0.0, 1.0, 1.0])  # instead of how long commits really take
-        return super()._may_commit_here(items)
+        return not self._loop.disk_delay_s and super()._may_commit_here(items)
 
     def _give(self, items: list[Any] | None) -> None:
         if items and not self._given:
-            self._loop.call_later(self._loop.delay_s(), self._commit_given)
+            self._loop.call_later(self._loop.delay_s() + self._loop.disk_delay_s, self._commit_given)
         self._given += items or []
 
     def _commit_given(self) -> None:

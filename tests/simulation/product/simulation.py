@@ -16,9 +16,11 @@ import asyncio
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import h11
 import pytest
@@ -33,6 +35,7 @@ import logmq
 from logmq.api.task_queue.worker import plan_work
 from logmq.api.work.tasks import TaskExecutor
 from logmq.config import Config
+from logmq.sources import RANDOM
 
 _TIME_MAX_S = 100 * 86_400
 
@@ -61,6 +64,10 @@ class Simulation:
     def skip(self, seconds: float) -> None:
         """Let time pass in which nothing runs, as if all machines were suspended. Use it for days and weeks."""
         self._loop.skip(seconds)
+
+    def slow_down_storage(self, seconds: float) -> None:
+        """From now on, each commit on a disk and each request to the object store takes this much longer."""
+        self._loop.disk_delay_s = self.services.faults.store_delay_s = seconds
 
     def party(self, name: str, wrong_by_s: float = 0) -> Party:
         return Party(name, wrong_by_s=wrong_by_s, uptime_s=self.random.uniform(0, 1000))
@@ -138,7 +145,9 @@ def simulate(
                 await host.start()
             await simulation.party("test").start(main(simulation))
 
-    with services.in_use(), repeatable():
+    RANDOM.seed(random.random())
+    deaf_workers = patch("logmq.api.work.tasks.listening_for_signals", nullcontext)  # Ctrl-C is for the test
+    with services.in_use(), repeatable(), deaf_workers:
         scheduler.run(run(), random, expected=PowerCut)
     assert services.world.violations == []
 

@@ -23,6 +23,7 @@ from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
 from logmq.model import QUEUES_TOPIC, TopicPartition
+from logmq.sources import RANDOM
 from logmq.storage.engine import LogStore, specs_of
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.recovery.found_topics import find_topics
@@ -39,7 +40,7 @@ _LIFE_COUNT = 6
 @contextmanager
 def _small_limits(random: Random, has_backlog: bool) -> Iterator[None]:
     """So that snapshots are frequent and take several appends, and lists have several blocks."""
-    random.random()
+    RANDOM.seed(random.random())
     with (
         patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
         patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),

@@ -20,6 +20,7 @@ from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.broker.queues import queue, workers
 from logmq.errors import InvalidJobRequest
+from logmq.sources import RANDOM
 from logmq.wire.jobs import JobId, JobReport, JobState, Outcome
 
 LOCK_S = 3
@@ -247,4 +248,5 @@ def test_every_outcome_is_stored_or_tried_again_or_gives_up_its_lock(tmp_path: P
             await rig.close()
 
     random = Random(seed)
+    RANDOM.seed(seed)
     scheduler.run(main(), random)

@@ -23,6 +23,7 @@ from logmq.broker.producing.contents import Content
 from logmq.config import Config, SyncMode
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.sources import RANDOM
 from logmq.storage.calls import all_stored
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import META
@@ -223,6 +224,7 @@ def _on(*kinds: Any) -> Callable[[Callable[..., Awaitable[None]]], Callable[...,
                 finally:
                     await rig.close()
 
+            RANDOM.seed(1)
             scheduler.run(main(), Random(1))
 
         names = ["kind", "tmp_path", *list(inspect.signature(test).parameters)[1:]]

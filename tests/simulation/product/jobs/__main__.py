@@ -1,0 +1,51 @@
+"""Runs seeds of the campaign, and prints each violation with its story.
+
+python -m tests.simulation.product.jobs 48                      one seed, with its known faults too
+python -m tests.simulation.product.jobs 0 --count 500           until the first violation that is not a known fault
+python -m tests.simulation.product.jobs 0 --count 500 --find NAME    until it finds this known fault or planted bug
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import sys
+
+import pytest
+from tests.simulation.product.jobs.campaign import run_seed
+from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, known_fault_of
+from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS
+
+
+def main() -> int:
+    plants = {bug.name: bug.plant for bug in PLANTED_BUGS}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("seed", type=int)
+    parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--find", choices=[*plants, *(fault.name for fault in KNOWN_FAULTS)], metavar="NAME")
+    arguments = parser.parse_args()
+
+    wanted = arguments.find
+    if wanted in plants:
+        plants[wanted](pytest.MonkeyPatch())
+        wanted = None
+    shows_all = arguments.count == 1 and arguments.find is None
+
+    for seed in range(arguments.seed, arguments.seed + arguments.count):
+        outcome = run_seed(seed)
+        reports = {}
+        for violation in outcome.violations:
+            fault = known_fault_of(violation, outcome.history)
+            if shows_all or (fault and fault.name) == wanted:
+                heading = "" if fault is None else f"Known fault: {fault.name}\n"
+                reports.setdefault((violation.rule, heading), heading + outcome.report(violation))
+        if reports:
+            print(*reports.values(), sep="\n\n")
+            return 1
+        print(f"Seed {seed}: {len(outcome.history.jobs)} jobs, nothing found", file=sys.stderr)
+        gc.collect()
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

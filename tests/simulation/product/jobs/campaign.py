@@ -1,0 +1,229 @@
+"""Runs the program of one seed on the whole product, and has the model judge what happened.
+
+program.py       what happens, drawn from the seed; tiny_limits.py has the limits under which it does
+application.py   the tasks, the code that enqueues them, and the workers
+operating.py     the operator
+faults.py        what goes wrong
+questions.py     every way of asking about a job
+events.py        subscriptions and long polls beside the tasks
+history.py       what all these have done and seen
+model.py         the rules that a history has to follow; facts.py has what they know about a job's end
+known_faults.py  the violations that the product still has
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from math import inf
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from tests.simulation.parties import current_party
+from tests.simulation.product.jobs import model
+from tests.simulation.product.jobs.application import GROUP, Application, topic_of
+from tests.simulation.product.jobs.events import Events
+from tests.simulation.product.jobs.faults import Faults
+from tests.simulation.product.jobs.history import History, Job, Period
+from tests.simulation.product.jobs.operating import Operator
+from tests.simulation.product.jobs.program import Phase, Program, Step, generate
+from tests.simulation.product.jobs.questions import Questions
+from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S, TinyLimits
+from tests.simulation.product.simulation import Simulation, simulate
+
+from logmq.config import Config
+
+_CLUSTER_EVERY = 10
+"""A cluster takes about six times the processor time of a single broker."""
+_CONFIG = Config(
+    retention_check_interval_ms=1000,
+    checkpoint_interval_ms=5000,
+    consumer_session_timeout_ms=6000,
+    consumer_heartbeat_interval_ms=2000,
+)
+_STANDSTILL_S = PARENT_WAIT_S + 30
+"""At the end, the run stops waiting for its jobs when nothing has changed for so long."""
+
+
+class Outcome(NamedTuple):
+    seed: int
+    program: Program
+    history: History
+    violations: list[model.Violation]
+
+    def report(self, violation: model.Violation) -> str:
+        return "\n".join(
+            [
+                f"Seed {self.seed} breaks the rule `{violation.rule}`: {violation.message}",
+                f"Features: {', '.join(self.program.features)}",
+                f"{self.program.settings}, reads_whole_backlog={self.history.reads_whole_backlog}",
+                self.history.story(violation.jobs, inf if violation.answer is None else violation.answer.answered_s),
+            ]
+        )
+
+
+def run_seed(seed: int) -> Outcome:
+    random = Random(seed)
+    program = generate(random, broker_count=3 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1)
+    settings = program.settings
+    limits = TinyLimits(random)
+    history = History(settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead)
+
+    async def main(simulation: Simulation) -> None:
+        try:
+            await _Run(simulation, program, history).play()
+        finally:
+            history.close()
+
+    with TemporaryDirectory() as directory, limits.in_force(), _noting_tracebacks(history):
+        try:
+            simulate(
+                main, random, Path(directory), broker_count=settings.broker_count, config=_CONFIG, skew_s=settings.skew_s
+            )
+        except Exception:
+            history.errors.append(traceback.format_exc())
+            return Outcome(seed, program, history, list(model.violations(history, [model.nothing_goes_unhandled])))
+    return Outcome(seed, program, history, list(model.violations(history)))
+
+
+class _Run:
+    def __init__(self, simulation: Simulation, program: Program, history: History) -> None:
+        self._simulation = simulation
+        self._program = program
+        self._history = history
+        self._application = application = Application(simulation, program, history)
+        self._operator = Operator(application.process("operator"), history, simulation.random)
+        self._faults = Faults(simulation, application, history)
+        self._questions = Questions(simulation, application, history)
+        self._events = Events(simulation, application, history)
+        self._background: list[asyncio.Task[None]] = []
+        self._alerts: list[asyncio.Task[None]] = []
+
+    async def play(self) -> None:
+        web, features = self._application.web.party, self._program.features
+        await web.start(self._application.set_up())
+        if "slow storage" in features:
+            self._simulation.slow_down_storage(0.05)
+        if "events" in features:
+            self._background += await web.start(self._events.start())
+        if "alerts" in features:
+            self._application.on_failure = self._alert
+        if "questions" in features:
+            self._background.append(asyncio.ensure_future(self._questions.ask_at_random()))
+
+        for phase in self._program.phases:
+            await asyncio.gather(
+                web.start(_follow(phase.application, self._enqueue)),
+                self._operator.party.start(_follow(phase.operator, self._operator.do)),
+                self._work_despite_faults(phase),
+            )
+            if phase.skipped_s:
+                await self._skip(phase.skipped_s)
+        self._application.on_failure = id
+        await self._finish()
+
+        for task in [*self._background, *(worker.working for worker in self._application.workers)]:
+            if task.done():
+                task.result()
+        for host in self._simulation.hosts:
+            self._history.faults += [Period("down", host.name, *times) for times in host.downtimes[1:]]
+
+    def _alert(self, job: Job) -> None:
+        self._alerts.append(self._operator.party.start(self._operator.react_to_failure(job)))
+
+    async def _enqueue(self, step: Step) -> None:
+        features = self._program.features
+        for job in await self._application.enqueue(step.calls):
+            if "waiters" in features and self._simulation.random.random() < 0.5:
+                self._background.append(asyncio.ensure_future(self._questions.wait_for(job)))
+        if "events" in features:
+            await self._events.send()
+
+    async def _work_despite_faults(self, phase: Phase) -> None:
+        if phase.workers_start_s:
+            for worker in list(self._application.workers):
+                await self._faults.stop_worker(worker)
+        await asyncio.gather(self._start_workers(phase.workers_start_s), _follow(phase.faults, self._faults.do))
+
+    async def _start_workers(self, pause_s: float) -> None:
+        """Some workers serve only one of the queues, so the others may have a backlog."""
+        settings, random = self._program.settings, self._simulation.random
+        await asyncio.sleep(pause_s)
+        while len(self._application.workers) < settings.worker_count:
+            serves_all = random.random() < 0.7
+            self._application.start_worker(settings.queues if serves_all else [random.choice(settings.queues)])
+
+    async def _skip(self, seconds: float) -> None:
+        await asyncio.sleep(self._simulation.random.uniform(0, 5))
+        with self._faults.during("a long time passes", f"{seconds / 86_400:.0f} days"):
+            self._simulation.skip(seconds)
+        await asyncio.sleep(5)  # for retention
+
+    async def _finish(self) -> None:
+        """The faults have stopped. Let all jobs end, and ask about each in every way."""
+        history, application = self._history, self._application
+        await asyncio.gather(*self._alerts)
+        if not any(worker.queues == history.settings.queues for worker in application.workers):
+            application.start_worker(history.settings.queues)
+        last_due_s = max(job.confirmed_s + job.call.delay_s for job in history.jobs)
+        if last_due_s > history.now_s() + _STANDSTILL_S:
+            await self._skip(last_due_s - history.now_s())
+
+        await self._operator.party.start(self._wait_until_idle())
+        await asyncio.sleep(2)  # for the last records to reach their topics
+        history.idle_s = history.now_s()
+        history.note("the faults have stopped, and nothing happens any more")
+        await self._questions.ask_everything()
+        if self._simulation.random.random() < 0.2:
+            await self._faults.do(Step(0, "restart"))
+            await self._questions.ask_everything()
+
+    async def _wait_until_idle(self) -> None:
+        history, last_seen, changed_s = self._history, None, 0.0
+        while True:
+            queues = await self._operator.queues()
+            history.dead_counts = {name: queue.dead for name, queue in queues.items()}
+            unfinished_count = sum(queue.ready + queue.delayed + queue.running for queue in queues.values())
+            if not unfinished_count and self._events.are_all_delivered():
+                return
+
+            seen = unfinished_count, len(history.deliveries)
+            if seen != last_seen:
+                last_seen, changed_s = seen, history.now_s()
+            if history.now_s() > changed_s + _STANDSTILL_S:
+                return
+            await asyncio.sleep(3)
+
+
+async def _follow(steps: Sequence[Step], do: Callable[[Step], Awaitable[None]]) -> None:
+    for step in steps:
+        await asyncio.sleep(step.pause_s)
+        await do(step)
+
+
+class _Tracebacks(logging.Handler):
+    def __init__(self, history: History) -> None:
+        super().__init__()
+        self._history = history
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.exc_info and not self._history.is_closed and current_party().name.startswith("broker"):
+            self._history.errors.append(self.format(record))
+
+
+@contextmanager
+def _noting_tracebacks(history: History) -> Iterator[None]:
+    """A traceback in a broker's log is an error. All other lines are dropped."""
+    logger, handler = logging.getLogger("logmq"), _Tracebacks(history)
+    logger.addHandler(handler)
+    logger.propagate = False
+    try:
+        yield
+    finally:
+        logger.propagate = True
+        logger.removeHandler(handler)

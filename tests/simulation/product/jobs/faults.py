@@ -1,0 +1,113 @@
+"""What goes wrong with brokers, the object store, the network and workers. Each fault returns when it is over."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.simulation.product.brokers import Host
+from tests.simulation.product.jobs.application import Application, Worker
+from tests.simulation.product.jobs.history import History, Period
+from tests.simulation.product.jobs.program import Step
+from tests.simulation.product.simulation import Simulation
+
+
+class Faults:
+    def __init__(self, simulation: Simulation, application: Application, history: History) -> None:
+        self._simulation = simulation
+        self._network = simulation.network
+        self._random = simulation.random
+        self._application = application
+        self._history = history
+
+    async def do(self, step: Step) -> None:
+        fault = getattr(self, "_" + step.action.replace(" ", "_"))
+        if not step.action.endswith("worker"):
+            await fault(step.seconds)
+        elif self._application.workers:
+            await fault(self._random.choice(self._application.workers), step.seconds)
+
+    @contextmanager
+    def during(self, kind: str, subject: str) -> Iterator[None]:
+        history = self._history
+        history.faults.append(period := Period(kind, subject, history.now_s()))
+        history.note(f"FAULT {kind}: {subject}")
+        yield
+        period.ended_s = history.now_s()
+        history.note(f"over: {kind}")
+
+    # -- brokers -------------------------------------------------------------------------------------------------------
+
+    async def _restart(self, seconds: float) -> None:
+        with self.during("restart", (host := self._choose_host()).name):
+            await host.restart(seconds / 4)
+
+    async def _kill_broker(self, seconds: float) -> None:
+        with self.during("kill", (host := self._choose_host()).name):
+            await host.kill(seconds / 4)
+
+    async def _cut_power(self, seconds: float) -> None:
+        with self.during("power cut", (host := self._choose_host()).name):
+            await host.cut_power(seconds / 2)
+
+    async def _cut_off_broker(self, seconds: float) -> None:
+        """Clients and other brokers cannot reach it, while it still reaches etcd and the object store."""
+        with self.during("cut off", (host := self._choose_host()).name):
+            self._network.cut_off(host.party, seconds)
+            await asyncio.sleep(seconds)
+
+    def _choose_host(self) -> Host:
+        return self._random.choice(self._simulation.hosts)
+
+    # -- the object store ----------------------------------------------------------------------------------------------
+
+    async def _refuse_writes(self, seconds: float) -> None:
+        faults = self._simulation.services.faults
+        with self.during("refused writes", "the object store"):
+            faults.refuses_writes = True
+            await asyncio.sleep(seconds)
+            faults.refuses_writes = False
+
+    async def _slow_store(self, seconds: float) -> None:
+        faults = self._simulation.services.faults
+        with self.during("slow and lossy", "the object store"):
+            faults.store_delay_s += 0.3
+            faults.lost_reply = 0.05
+            await asyncio.sleep(seconds)
+            faults.store_delay_s -= 0.3
+            faults.lost_reply = 0
+
+    # -- clients -------------------------------------------------------------------------------------------------------
+
+    async def _lose_answers(self, seconds: float) -> None:
+        party = self._random.choice(self._application.parties())
+        with self.during("lost answers", party.name):
+            self._network.lose_answers(party, min(seconds, 3))
+            await asyncio.sleep(min(seconds, 3))
+
+    async def _stop_worker(self, worker: Worker, _seconds: float) -> None:
+        await self.stop_worker(worker)
+        self._application.start_worker(worker.queues)
+
+    async def stop_worker(self, worker: Worker) -> None:
+        with self.during("stop", worker.party.name):
+            await self._application.stop_worker(worker)
+
+    async def _kill_worker(self, worker: Worker, seconds: float) -> None:
+        silence_s = self._random.choice([0, seconds])
+        with self.during("kill", worker.party.name):
+            self._application.kill_worker(worker, silence_s)
+            self._application.start_worker(worker.queues)
+            await asyncio.sleep(silence_s)
+
+    async def _freeze_worker(self, worker: Worker, seconds: float) -> None:
+        with self.during("freeze", worker.party.name):
+            worker.party.freeze()
+            await asyncio.sleep(seconds)
+            worker.party.thaw()
+
+    async def _cut_off_worker(self, worker: Worker, seconds: float) -> None:
+        with self.during("cut off", worker.party.name):
+            self._network.cut_off(worker.party, seconds)
+            await asyncio.sleep(seconds)

@@ -1,0 +1,187 @@
+"""What the parties of one run have done and seen, in true time. The model judges nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import NamedTuple
+
+from tests.simulation.product.jobs.program import Call, Settings
+
+_STORY_LINES = 70
+
+
+@dataclass(eq=False)
+class Run:
+    """One call of a task's function."""
+
+    job: Job
+    worker: str
+    attempt: int
+    started_s: float
+    ended_s: float = inf
+    outcome: str = "running"
+    """Then "return", "raise", "reject", "snooze", "interrupted" or "killed"."""
+    lacks_parents: bool = False
+    """Whether it has asked for its parents, and has not learnt how one of them ended."""
+
+
+class Answer(NamedTuple):
+    """What one way of asking has said about a job. It was true at some moment between the two times."""
+
+    way: str
+    asked_s: float
+    answered_s: float
+    state: str
+    """One of the glossary's states; "duplicate" if the way does not follow duplicates; "unknown"; or
+    "unrecorded" if it has no last record."""
+    run: Run | None = None
+    """The run whose result it has shown."""
+    original: Job | None = None
+    remark: str | None = None
+
+
+class Operation(NamedTuple):
+    """Something that the operator has done to a job: "retry", "hurry", "cancel" or "purge"."""
+
+    kind: str
+    began_s: float
+    ended_s: float
+    is_certain: bool
+    """Whether it was for this very job and has succeeded. One for many jobs may have passed it over."""
+
+
+@dataclass(eq=False)
+class Job:
+    call: Call
+    sent_s: float
+    confirmed_s: float = inf
+    uuid: str = ""
+    place: tuple[int, int] = (0, 0)
+    """Its partition and offset."""
+    parents: list[Job] = field(default_factory=list)
+    runs: list[Run] = field(default_factory=list)
+    answers: list[Answer] = field(default_factory=list)
+    operations: list[Operation] = field(default_factory=list)
+
+    def __repr__(self) -> str:
+        return f"#{self.call.number}"
+
+    def operations_of(self, *kinds: str) -> list[Operation]:
+        return [operation for operation in self.operations if operation.kind in kinds]
+
+
+@dataclass
+class Period:
+    """The time of a fault, of a pause, or of a worker's life. `subject` is a host, a queue or a worker."""
+
+    kind: str
+    subject: str
+    began_s: float
+    ended_s: float = inf
+
+    def overlaps(self, start_s: float, end_s: float) -> bool:
+        return self.began_s <= end_s and start_s <= self.ended_s
+
+
+class Event(NamedTuple):
+    """A message of a topic that has no tasks."""
+
+    partition: int
+    offset: int
+    confirmed_s: float
+
+
+class Delivery(NamedTuple):
+    """An event that a reader has got. `asked_s` is when it began to wait, if that was with a long poll."""
+
+    reader: str
+    session: int
+    partition: int
+    offset: int
+    asked_s: float | None
+    received_s: float
+
+
+class Line(NamedTuple):
+    time_s: float
+    text: str
+    about: Job | str | None
+
+
+@dataclass
+class History:
+    settings: Settings
+    now_s: Callable[[], float]
+    reads_whole_backlog: bool
+    """False if the queues' read-ahead is so short that they leave messages unread."""
+    jobs: list[Job] = field(default_factory=list)
+    faults: list[Period] = field(default_factory=list)
+    pauses: list[Period] = field(default_factory=list)
+    """Each from when it was asked for until the queue was certain to be resumed."""
+    stills: list[Period] = field(default_factory=list)
+    """The part of each pause from its confirmation until the operator asked to resume."""
+    workers: list[Period] = field(default_factory=list)
+    """One for each queue of each worker, with the queue as its `kind`."""
+    events: list[Event] = field(default_factory=list)
+    deliveries: list[Delivery] = field(default_factory=list)
+    dead_counts: dict[str, int] = field(default_factory=dict)
+    """By queue, at the end."""
+    errors: list[str] = field(default_factory=list)
+    """Tracebacks in a broker's log, and errors that no call should raise."""
+    idle_s: float = inf
+    """When the faults had stopped, and the jobs had had all the time that they need."""
+    is_closed: bool = False
+    _lines: list[Line] = field(default_factory=list)
+
+    def note(self, text: str, about: Job | str | None = None) -> None:
+        """Add a line to the story. It is about a job, about "events", or about the whole system."""
+        if not self.is_closed:
+            self._lines.append(Line(self.now_s(), text, about))
+
+    def close(self) -> None:
+        """The run is over. What its tasks do while they are cancelled does not count."""
+        self.is_closed = True
+        self.now_s = lambda: inf
+
+    def answer(
+        self,
+        job: Job,
+        way: str,
+        asked_s: float,
+        state: str,
+        result: Sequence[int] | None = None,
+        *,
+        original_uuid: str | None = None,
+        remark: str | None = None,
+    ) -> None:
+        """Note an answer that has just arrived. The story gets it only if it differs from the last one."""
+        if self.is_closed:
+            return
+        run = None if result is None else self.jobs[result[0]].runs[result[1]]
+        original = next((other for other in self.jobs if other.uuid == original_uuid), None)
+        if not job.answers or job.answers[-1].state != state:
+            details = [run and f"with the result of {run.job}", original and f"of {original}", remark and f"({remark})"]
+            self.note(" ".join([f"{way}: {job} is {state}", *filter(None, details)]), job)
+        job.answers.append(Answer(way, asked_s, self.now_s(), state, run, original, remark))
+
+    def story(self, jobs: Collection[Job], until_s: float = inf) -> str:
+        """What has happened to the whole system, and to these jobs and their parents, or else to the events."""
+        shown = {*jobs, *(parent for job in jobs for parent in job.parents)} or {"events"}
+        lines = [line for line in self._lines if line.about is None or line.about in shown]
+        while lines and (lines[-1].about is None or lines[-1].time_s > until_s):
+            lines.pop()
+        texts = [f"{_clock(line.time_s):>14}  {line.text}" for line in lines]
+        if len(texts) > _STORY_LINES:
+            texts[_STORY_LINES // 2 : -_STORY_LINES // 2] = ["..."]
+        return "\n".join(texts)
+
+    def whole_story(self) -> str:
+        """Every line, with its exact time."""
+        return "\n".join(f"{line.time_s!r} {line.text}" for line in self._lines)
+
+
+def _clock(time_s: float) -> str:
+    days, rest_s = divmod(time_s, 86_400)
+    return f"{days:.0f}d+{rest_s:.3f}" if days else f"{rest_s:.3f}"

@@ -1,0 +1,61 @@
+"""The faults that the product is known to have. The campaign tolerates these violations, and no others.
+
+Each has a seed that must still show it, so whoever fixes a fault has to delete its entry. Keep each test for a fault as
+narrow as its cause, since it hides every violation that it matches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from tests.simulation.product.jobs.facts import Facts
+from tests.simulation.product.jobs.history import History
+from tests.simulation.product.jobs.model import Violation
+
+_FOLLOWING_WAYS = ("status", "status by uuid", "result", "parents")
+
+
+class KnownFault(NamedTuple):
+    name: str
+    seed: int
+    rules: tuple[str, ...]
+    explains: Callable[[Facts, Violation], bool]
+
+
+KNOWN_FAULTS: list[KnownFault] = []
+
+
+def known(*rules: str, seed: int) -> Callable[[Callable[[Facts, Violation], bool]], None]:
+    return lambda explains: KNOWN_FAULTS.append(KnownFault(explains.__name__, seed, rules, explains))
+
+
+def known_fault_of(violation: Violation, history: History) -> KnownFault | None:
+    facts = Facts(history)
+    return next((one for one in KNOWN_FAULTS if violation.rule in one.rules and one.explains(facts, violation)), None)
+
+
+@known("a_merged_call_keeps_its_parents", seed=1)
+def merged_call_loses_its_parents(_facts: Facts, _violation: Violation) -> bool:
+    """A unique call is merged into a job with other parents, so its result does not cover its own."""
+    return True
+
+
+@known("a_job_is_known_until_its_record_expires", "a_job_can_read_its_parents", seed=6)
+def duplicate_of_another_task(facts: Facts, violation: Violation) -> bool:
+    """A job whose deduplication id repeats that of another task's job is taken for a job of that task.
+
+    `status()` raises `UnknownJob` for it if it is unique, and `parents()` returns it for the wrong task.
+    """
+    (job,) = violation.jobs
+    if violation.rule == "a_job_can_read_its_parents":
+        suspects = job.parents
+    else:
+        suspects = [job] if job.call.unique and violation.answer.way in _FOLLOWING_WAYS else []
+    return any(other.call.task != one.call.task for one in suspects for other in facts.stand_ins(one))
+
+
+@known("a_job_is_known_until_its_record_expires", seed=11)
+def search_misses_a_job_that_has_just_ended(facts: Facts, violation: Violation) -> bool:
+    """A search sees an ended job only once its record has been moved, and waits just 0.3 s for that."""
+    return violation.answer.way == "search" and violation.answer.asked_s < facts.history.idle_s

@@ -1,0 +1,457 @@
+"""The specification of a job: what the guides promise, as rules that every history has to follow.
+
+Each rule is a function. Its docstring is the promise, with the page in docs/ that makes it, and it yields a message and
+the jobs concerned for each violation. Promises of safety hold through all faults. Those about speed, and those that a
+lost outcome would blur, are checked only while it is *calm*: when no fault is near.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import combinations, pairwise, permutations
+from math import inf
+from typing import NamedTuple
+
+from tests.simulation.product.jobs.events import READERS
+from tests.simulation.product.jobs.facts import ENDS, Facts
+from tests.simulation.product.jobs.history import Answer, History, Job, Run
+
+_MOMENT_S = 1.5
+"""Within this time a broker has acted on a change, and a job that it has handed out has reached its worker."""
+_PROMPT_S = 4
+"""Whatever is woken at all is woken within this time."""
+_FINAL = ("done", "cancelled", "expired", "duplicate")
+_UNFINISHED = ("ready", "delayed", "waiting", "running")
+
+Findings = Iterator[tuple[str, Sequence[Job]] | tuple[str, Sequence[Job], Answer]]
+Rule = Callable[[Facts], Findings]
+RULES: list[Rule] = []
+
+
+class Violation(NamedTuple):
+    rule: str
+    message: str
+    jobs: Sequence[Job]
+    answer: Answer | None = None
+    """The one that is wrong, if it is about an answer."""
+
+
+def rule(check: Rule) -> Rule:
+    RULES.append(check)
+    return check
+
+
+def violations(history: History, rules: Sequence[Rule] = RULES) -> Iterator[Violation]:
+    facts = Facts(history)
+    for check in rules:
+        for finding in check(facts):
+            yield Violation(check.__name__, *finding)
+
+
+# -- nothing runs too early --------------------------------------------------------------------------------------------
+
+
+@rule
+def a_job_waits_until_it_is_due(facts: Facts) -> Findings:
+    """A delay counts on the broker's clock, and only an operator can cut it short. (jobs/delays.md)"""
+    for run in facts.runs:
+        job = run.job
+        due_s = job.sent_s + job.call.delay_s - facts.settings.skew_s - 0.002
+        if run.started_s < min([due_s, *(one.began_s for one in job.operations_of("hurry", "retry"))]):
+            yield f"{job} has started {due_s - run.started_s:.3f} s before it was due", [job]
+
+
+@rule
+def a_job_waits_for_its_parents(facts: Facts) -> Findings:
+    """It starts when all its parents are done, or with `even_if_failed` have ended. (jobs/dependencies.md)"""
+    for run in facts.runs:
+        job = run.job
+        for parent in job.parents:
+            states = ENDS if job.call.even_if_failed else ["done"]
+            if run.started_s < min(facts.earliest_s(parent, state, job.sent_s) for state in states):
+                yield f"{job} has started before its parent {parent} had ended", [job]
+
+
+@rule
+def a_job_can_read_its_parents(facts: Facts) -> Findings:
+    """The broker keeps the results of the parents for as long as the job needs them. (jobs/dependencies.md)"""
+    for run in facts.runs:
+        if run.lacks_parents and facts.parent_lost_s(run.job) == inf:
+            yield f"{run.job} cannot learn how its parents have ended", [run.job]
+
+
+@rule
+def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
+    """A failure uses an attempt and is followed by the back-off. A snooze uses none. (jobs/retries.md, waiting.md)"""
+    settings = facts.settings
+    for job in facts.jobs:
+        for run, following in pairwise(job.runs):
+            if job.operations or not facts.is_calm(run.started_s, following.started_s):
+                continue
+            if run.outcome == "return" or facts.is_final_failure(run):
+                yield f"{job} has run again after its end", [job]
+                continue
+            attempt, pause_s = run.attempt, settings.snooze_s
+            if run.outcome != "snooze":
+                attempt, pause_s = run.attempt + 1, 0.75 * min(settings.backoff_s * 2 ** (run.attempt - 1), 4)
+            if following.attempt != attempt or following.started_s < run.ended_s + pause_s - 0.02:
+                yield f"{job} should have made attempt {attempt} next, after {pause_s} s", [job]
+
+
+@rule
+def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
+    """That holds across restarts and failovers, but prefetched jobs go on. (jobs/limits.md)"""
+    for run in facts.runs if not facts.settings.prefetch else ():
+        for still in facts.history.stills:
+            is_in_pause = still.began_s + _MOMENT_S < run.started_s < still.ended_s
+            was_under_way = run.attempt > 1 or not facts.is_calm(still.began_s, still.began_s + _MOMENT_S)
+            was_held_up = any(fault.subject == run.worker for fault in facts.history.faults)
+            if is_in_pause and still.subject == run.job.call.queue and not (was_under_way or was_held_up):
+                yield f"{run.job} has started while its queue was paused", [run.job]
+
+
+@rule
+def the_rate_limit_holds(facts: Facts) -> Findings:
+    """The starts are spread evenly, and an idle period allows no burst. (jobs/limits.md)"""
+    if (rate := facts.settings.rate_limit) is None or facts.settings.prefetch:
+        return
+    for queue in facts.settings.queues:
+        runs = [run for run in facts.runs if run.job.call.queue == queue]
+        for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
+            is_too_soon = last.started_s - first.started_s < (last_index - index) / rate - 0.5
+            if is_too_soon and facts.is_calm(first.started_s, last.started_s):
+                yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
+                return
+
+
+# -- nothing runs too late, or after its end ---------------------------------------------------------------------------
+
+
+@rule
+def an_expired_job_does_not_start(facts: Facts) -> Findings:
+    """It is dropped unless it starts in time. A unique job gets the later expiry of two. (jobs/delays.md)"""
+    for job in facts.jobs:
+        if not job.runs or job.call.expires_s is None or job.call.unique or job.operations or facts.settings.prefetch:
+            continue
+        run = job.runs[0]
+        deadline_s = job.confirmed_s + job.call.delay_s + job.call.expires_s + facts.settings.skew_s
+        was_held_up = any(fault.overlaps(deadline_s, deadline_s + _MOMENT_S) for fault in facts.history.faults)
+        if run.attempt == 1 and run.started_s > deadline_s + _MOMENT_S and not was_held_up:
+            yield f"{job} has started {run.started_s - deadline_s:.1f} s after it had expired", [job]
+
+
+@rule
+def a_job_that_has_ended_never_runs_again(facts: Facts) -> Findings:
+    """A confirmed end survives any crash. A cancelled job may be on its way to a worker. (guarantees.md, G10)"""
+    for job in facts.jobs:
+        ends = [(one.state, one.answered_s) for one in job.answers if one.state in _FINAL]
+        for run in job.runs:
+            for state, ended_s in ends:
+                is_late = run.started_s > ended_s + (_MOMENT_S if state == "cancelled" else 0)
+                if is_late and not facts.was_held_up(run, since_s=ended_s):
+                    yield f"{job} has started after it was {state}", [job]
+                    break
+
+
+# -- nothing runs twice at once, or out of order -----------------------------------------------------------------------
+
+
+def _lock_of(facts: Facts, job: Job) -> list[object]:
+    """What a job has for itself while it runs."""
+    call, held = job.call, [job]
+    if key := call.exclusive or call.unique:
+        held.append((call.task, key))
+    if facts.settings.key_order and call.key:
+        held.append((call.queue, call.key))
+    return held
+
+
+def _running_at_start_of(facts: Facts, run: Run) -> list[Run]:
+    """The runs that were still under way, and certainly had their locks."""
+    earlier = facts.runs[: facts.runs.index(run)]
+    under_way = [one for one in earlier if one.ended_s > run.started_s]
+    return [one for one in under_way if not facts.may_have_lost_lock(one, run.started_s)]
+
+
+@rule
+def one_at_a_time(facts: Facts) -> Findings:
+    """A job runs on one worker at a time, and so do the jobs with one key. (jobs/order.md, duplicates.md)"""
+    for run in facts.runs:
+        for other in _running_at_start_of(facts, run):
+            is_shared = any(held in _lock_of(facts, other.job) for held in _lock_of(facts, run.job))
+            if is_shared and not facts.was_held_up(run):
+                yield f"{run.job} has started while {other.job} was running", [run.job, other.job]
+
+
+@rule
+def no_more_run_than_the_limit(facts: Facts) -> Findings:
+    """`max_in_progress` applies across all workers. (jobs/limits.md)"""
+    for run in facts.runs:
+        others = [one.job for one in _running_at_start_of(facts, run) if one.job.call.queue == run.job.call.queue]
+        if len(others) >= (facts.settings.max_in_progress or inf) and not facts.was_held_up(run):
+            yield f"{run.job} has started beside {others}", [run.job, *others]
+
+
+@rule
+def message_keys_keep_their_order(facts: Facts) -> Findings:
+    """With key order, a job starts when the earlier jobs of its key have ended. (jobs/order.md)"""
+    for first, second in permutations(facts.jobs, 2) if facts.settings.key_order else ():
+        has_same_key = first.call.key and (first.call.queue, first.call.key) == (second.call.queue, second.call.key)
+        if has_same_key and first.place < second.place and _overtakes(facts, second, first):
+            yield f"{second} has overtaken {first}, which has the same message key", [first, second]
+
+
+@rule
+def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
+    """Within a queue, they run in the order in which they became due. (jobs/order.md)
+
+    Jobs that become due together or wait through a restart run in the order of their ids, and key order can make one
+    lend its key to another. (reference/queues.md#conditions)
+    """
+    for first, second in permutations(facts.jobs, 2):
+        one, other = first.call, second.call
+        if not one.exclusive or (one.task, one.queue, one.exclusive) != (other.task, other.queue, other.exclusive):
+            continue
+        if one.parents or one.key or second.operations or not _overtakes(facts, second, first):
+            continue
+        lead_s = (second.sent_s + other.delay_s) - (first.confirmed_s + one.delay_s)
+        is_in_line = first.place[0] == second.place[0] and first.place < second.place and not one.delay_s
+        is_due_first = lead_s > (_MOMENT_S + facts.settings.skew_s if one.delay_s else 0)
+        if is_in_line or (is_due_first and facts.are_brokers_calm(first.sent_s, second.runs[0].started_s)):
+            yield f"{second} has overtaken {first}, which has the same exclusive key", [first, second]
+
+
+def _overtakes(facts: Facts, second: Job, first: Job) -> bool:
+    return bool(second.runs) and second.runs[0].started_s < facts.earliest_own_end_s(first)
+
+
+@rule
+def urgent_jobs_start_first(facts: Facts) -> Findings:
+    """Within a queue, the ready job with the highest priority starts next. (jobs/priorities.md)"""
+    for urgent, other in permutations(facts.jobs, 2) if not facts.settings.prefetch else ():
+        if urgent.call.queue != other.call.queue or urgent.call.priority <= other.call.priority or not other.runs:
+            continue
+        taken_s = other.runs[0].started_s
+        was_ready = _ready_s(facts, urgent) + _MOMENT_S < taken_s and _leaves_ready_s(facts, urgent) > taken_s + 0.5
+        if was_ready and facts.is_calm(taken_s - _MOMENT_S, taken_s + _MOMENT_S):
+            yield f"{other} has started while the more urgent {urgent} was ready", [urgent, other]
+
+
+def _ready_s(facts: Facts, job: Job) -> float:
+    """By when a job was certainly ready for its first run. Infinite if keys may hold it up, or that is not known."""
+    call = job.call
+    if call.unique or call.exclusive or call.key or call.dedup_id or (call.parents and call.even_if_failed):
+        return inf
+    times_s = [job.confirmed_s + call.delay_s + (facts.settings.skew_s if call.delay_s else 0)]
+    for parent in job.parents:
+        is_done = parent.runs and parent.runs[-1].outcome == "return" and facts.stand_ins(parent) == [parent]
+        times_s.append(parent.runs[-1].ended_s if is_done and facts.history.reads_whole_backlog else inf)
+    return max(times_s)
+
+
+def _leaves_ready_s(facts: Facts, job: Job) -> float:
+    """From when on it may have been taken, or may have ended without running."""
+    if job.runs and job.runs[0].attempt > 1:  # a worker that never started it has had it
+        return job.sent_s
+    return min([facts.earliest_end_s(job), *(run.started_s for run in job.runs)])
+
+
+# -- duplicates --------------------------------------------------------------------------------------------------------
+
+
+@rule
+def a_result_is_that_of_the_call(facts: Facts) -> Findings:
+    """A job has its own result, or a unique call that of a run that began after it. (jobs/duplicates.md)"""
+    for job in facts.jobs:
+        for run in {answer.run: None for answer in job.answers if answer.run and answer.run.job is not job}:
+            if run.job not in facts.stand_ins(job):
+                yield f"{job} has the result of {run.job}", [job, run.job]
+            elif not job.call.dedup_id and run.started_s < job.sent_s:
+                yield f"{job} was merged into {run.job}, which had already started", [job, run.job]
+
+
+@rule
+def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
+    """The run that gives a call its result has waited for that call's parents, and gets them from `parents()`.
+
+    (jobs/dependencies.md)
+    """
+    for job in facts.jobs:
+        for doer in {answer.run.job: None for answer in job.answers if answer.run and not job.call.dedup_id}:
+            if missed := [parent for parent in job.parents if parent not in doer.parents]:
+                yield f"{job} has the result of {doer}, which does not run after {missed}", [job, doer]
+
+
+@rule
+def only_duplicates_are_dropped(facts: Facts) -> Findings:
+    """A job is a duplicate only by its unique key, or its deduplication id within the window. (jobs/duplicates.md)"""
+    for job in facts.jobs:
+        for original in {answer.original: None for answer in job.answers if answer.state == "duplicate"}:
+            others = facts.stand_ins(job)[1:]
+            if not others or original not in [None, *others]:
+                yield f"{job} was dropped as a duplicate of {original}", list(filter(None, [job, original]))
+
+
+@rule
+def waiting_calls_are_merged(facts: Facts) -> Findings:
+    """A task has at most one job waiting for each unique key. (jobs/duplicates.md)"""
+    if facts.settings.prefetch or not facts.history.reads_whole_backlog:
+        return
+    for first, second in combinations(facts.jobs, 2):
+        if not facts.share_unique_key(first, second) or not (first.runs and second.runs):
+            continue
+        is_plain = not any(job.parents or job.operations or job.call.expires_s for job in (first, second))
+        runs = first.runs[0], second.runs[0]
+        both_waited = all(run.attempt == 1 and run.started_s > second.confirmed_s + _PROMPT_S for run in runs)
+        if is_plain and both_waited and not facts.was_worker_disturbed(second.sent_s, second.confirmed_s + _PROMPT_S):
+            yield f"{first} and {second} have both waited with one unique key, and both run", [first, second]
+
+
+@rule
+def repeated_requests_are_skipped(facts: Facts) -> Findings:
+    """A queue skips a job whose deduplication id repeats that of a job within the window. (jobs/duplicates.md)"""
+    for first, second in combinations(facts.jobs, 2):
+        is_in_window = second.confirmed_s - first.sent_s < facts.settings.dedup_window_s - facts.settings.skew_s
+        if facts.repeats(second, first) and is_in_window and first.runs and second.runs:
+            yield f"{first} and {second} have the same deduplication id, and both run", [first, second]
+
+
+# -- everything ends ---------------------------------------------------------------------------------------------------
+
+
+@rule
+def every_job_ends(facts: Facts) -> Findings:
+    """Once the faults have stopped, every job is done or set aside. (guarantees.md, G10)"""
+    for job in facts.jobs:
+        for answer in job.answers:
+            if answer.asked_s >= facts.history.idle_s and answer.state in _UNFINISHED:
+                yield f"{job} is still {answer.state} ({answer.remark})", [job], answer
+                break
+
+
+@rule
+def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
+    """The next job goes to whichever worker is free. (jobs/workers.md)"""
+    history, settings = facts.history, facts.settings
+    for job in facts.jobs if not (settings.prefetch or settings.max_in_progress or settings.rate_limit) else ():
+        start_s = _ready_s(facts, job)
+        end_s = start_s + _PROMPT_S
+        is_paused = any(one.subject == job.call.queue and one.overlaps(start_s, end_s) for one in history.pauses)
+        if _leaves_ready_s(facts, job) <= end_s or is_paused or not facts.is_calm(start_s, end_s):
+            continue
+        busy = {run.worker for run in facts.runs if run.started_s <= end_s and start_s <= run.ended_s}
+        for worker in history.workers:
+            if worker.kind == job.call.queue and worker.began_s < start_s and worker.subject not in busy:
+                if worker.ended_s > end_s:
+                    yield f"{job} was ready for {_PROMPT_S} s while {worker.subject} was idle", [job]
+
+
+@rule
+def a_wait_ends_with_its_job(facts: Facts) -> Findings:
+    """The broker answers as soon as the job has ended. (reference/tasks.md, reference/http.md)"""
+    for job in facts.jobs:
+        for answer in job.answers:
+            if answer.way in {"result", "long poll"} and answer.run is not None:
+                start_s = max(answer.asked_s, answer.run.ended_s)
+                if answer.answered_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
+                    yield f"{answer.way} has returned {answer.answered_s - start_s:.1f} s after {job} was done", [job]
+
+
+# -- every way of asking gives the same, true answer -------------------------------------------------------------------
+
+
+@rule
+def every_end_has_its_cause(facts: Facts) -> Findings:
+    """A job ends by its last attempt, by an operator, by its expiry, or as a parent did. (glossary.md)"""
+    for job in facts.jobs:
+        for answer in job.answers:
+            if answer.state in ENDS and answer.answered_s < facts.earliest_s(job, answer.state, answer.asked_s):
+                yield f"{answer.way} says that {job} is {answer.state} ({answer.remark}), without a cause", [job], answer
+
+
+@rule
+def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
+    """Only then, or after a purge, is it merely `finished` or unknown. (jobs/production.md, reference/queues.md)"""
+    for job in facts.jobs:
+        purges_s = [purge.began_s for one in facts.stand_ins(job) for purge in one.operations_of("purge")]
+        known_until_s = min([facts.forgotten_s(job), *purges_s])
+        for answer in job.answers:
+            is_missing = answer.state in {"finished", "unknown"}
+            lacks_record = answer.state == "unrecorded" and answer.asked_s >= facts.history.idle_s
+            if (is_missing or lacks_record) and answer.answered_s < known_until_s:
+                yield f"{answer.way} says that {job} is {answer.state}", [job], answer
+
+
+@rule
+def answers_agree(facts: Facts) -> Findings:
+    """Once anybody has seen a job end, everybody sees that end, until an operator changes it. (jobs/records.md)"""
+    for job in facts.jobs:
+        changes = [one for other in facts.stand_ins(job) for one in other.operations]
+        answers = [one for one in job.answers if one.state in (*ENDS, *_UNFINISHED)]
+        for first, later in combinations(answers, 2):
+            if first.state not in ENDS or later.asked_s < first.answered_s:
+                continue
+            may_have_changed = any(one.began_s <= later.answered_s and one.ended_s >= first.asked_s for one in changes)
+            if first.state == "failed" and may_have_changed:
+                continue
+            has_other_result = None not in (first.run, later.run) and first.run is not later.run
+            if later.state != first.state or has_other_result:
+                yield f"{first.way} has said that {job} is {first.state}, and then {later.way}: {later.state}", [job], later
+                break
+
+
+@rule
+def a_running_job_is_reported_as_running(facts: Facts) -> Findings:
+    """Unless it was cancelled meanwhile. (glossary.md)"""
+    for run in facts.runs:
+        for answer in run.job.answers:
+            is_during_run = run.started_s < answer.asked_s and answer.answered_s < run.ended_s
+            is_wrong = answer.state in {"ready", "delayed", "waiting", "done", "failed", "expired"}
+            if is_during_run and is_wrong and not facts.may_have_lost_lock(run, answer.answered_s):
+                yield f"{answer.way} says that {run.job} is {answer.state} while it runs", [run.job], answer
+
+
+@rule
+def the_counts_agree(facts: Facts) -> Findings:
+    """A queue counts its failed jobs as dead. (glossary.md)"""
+    for queue, count in facts.history.dead_counts.items():
+        jobs = [job for job in facts.jobs if job.call.queue == queue]
+        asked_s = facts.history.idle_s
+        last = [(job, one.state) for job in jobs for one in job.answers if one.way == "list" and one.asked_s >= asked_s]
+        if len(failed := {job: None for job, state in last if state == "failed"}) != count:
+            yield f"the queue {queue} counts {count} dead jobs, but lists {list(failed)}", list(failed)
+
+
+@rule
+def nothing_goes_unhandled(facts: Facts) -> Findings:
+    """No call raises an error that it does not document, and no broker logs a traceback."""
+    for error in facts.history.errors:
+        yield error, []
+
+
+# -- events ------------------------------------------------------------------------------------------------------------
+
+
+@rule
+def every_event_is_delivered_in_order(facts: Facts) -> Findings:
+    """A reader skips nothing. A group may get events again after a change of its members. (guarantees.md)"""
+    history = facts.history
+    for reader in READERS:
+        deliveries = [one for one in history.deliveries if one.reader == reader]
+        if missed := {event[:2] for event in history.events} - {(one.partition, one.offset) for one in deliveries}:
+            yield f"the {reader} has not got the events {sorted(missed)}", []
+        ends: dict[int, int] = {}
+        for one in deliveries if reader != "HTTP worker" else ():
+            if one.offset > ends.get(one.partition, 0):
+                yield f"the {reader} has skipped to event {one.partition}-{one.offset}", []
+            ends[one.partition] = max(ends.get(one.partition, 0), one.offset + 1)
+
+
+@rule
+def a_long_poll_is_woken(facts: Facts) -> Findings:
+    """It ends as soon as there is a record or a job for it. (reference/http.md)"""
+    confirmed_s = {event[:2]: event.confirmed_s for event in facts.history.events}
+    for one in facts.history.deliveries:
+        start_s = max(one.asked_s or inf, confirmed_s.get((one.partition, one.offset), inf))
+        if one.received_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
+            yield f"the {one.reader} has got event {one.partition}-{one.offset} {one.received_s - start_s:.1f} s late", []

@@ -1,0 +1,113 @@
+"""The operator, who retries, cancels, pauses and purges as the guides say."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Iterable
+from random import Random
+
+from tests.simulation.product.jobs.application import GROUP, Process, topic_of
+from tests.simulation.product.jobs.history import History, Job, Operation, Period
+from tests.simulation.product.jobs.program import TASKS, Step
+
+import logmq
+
+
+class Operator:
+    def __init__(self, process: Process, history: History, random: Random) -> None:
+        self.party, self._mq, self._tasks = process
+        self._history = history
+        self._random = random
+
+    async def do(self, step: Step) -> None:
+        await getattr(self, "_" + step.action.replace(" ", "_"))(step.seconds)
+
+    async def react_to_failure(self, job: Job) -> None:
+        """A script that retries or cancels a job a moment after its failure."""
+        await asyncio.sleep(self._random.uniform(0.02, 0.3))
+        queue = self._queue(job.call.queue)
+        if job.uuid and self._random.random() < 0.5:
+            await self._change("retry", job, queue.retry(job.uuid))
+        elif job.uuid:
+            await self._change("cancel", job, queue.cancel(job.uuid))
+
+    async def queues(self) -> dict[str, logmq.QueueInfo]:
+        return {name: await self._queue(name).info() for name in self._history.settings.queues}
+
+    async def _retry(self, _seconds: float) -> None:
+        """Retry the failed jobs one by one, parents first. Sometimes the operator lets each parent run first."""
+        pause_s = self._random.choice([0, 0, 2])
+        for job in await self._find("dead"):
+            await self._change("retry", job, self._queue(job.call.queue).retry(job.uuid))
+            await asyncio.sleep(pause_s)
+
+    async def _retry_task(self, _seconds: float) -> None:
+        task = self._random.choice(TASKS)
+        await self._change_many("retry", f"the task {task}", self._mq.retry_jobs(task), task=task)
+
+    async def _hurry(self, _seconds: float) -> None:
+        if jobs := await self._find("delayed"):
+            job = self._random.choice(jobs)
+            await self._change("hurry", job, self._queue(job.call.queue).retry(job.uuid))
+
+    async def _cancel(self, _seconds: float) -> None:
+        if jobs := [job for job in self._history.jobs if job.uuid]:
+            job = self._random.choice(jobs[-6:])
+            by_task = self._random.random() < 0.5
+            queue, task = self._queue(job.call.queue), self._tasks[job.call.task]
+            await self._change("cancel", job, task.job(job.uuid).cancel() if by_task else queue.cancel(job.uuid))
+
+    async def _cancel_task(self, _seconds: float) -> None:
+        task = self._random.choice(TASKS)
+        states = self._random.sample(["ready", "delayed", "waiting", "running", "failed"], 2)
+        await self._change_many("cancel", f"{states} of {task}", self._mq.cancel_jobs(task, *states), task=task)
+
+    async def _purge(self, _seconds: float) -> None:
+        queue = self._random.choice(self._history.settings.queues)
+        await self._change_many("purge", f"the queue {queue}", self._queue(queue).cancel_all(), queue=queue)
+
+    async def _pause(self, seconds: float) -> None:
+        history = self._history
+        queue = self._random.choice(history.settings.queues)
+        history.pauses.append(pause := Period("pause", queue, history.now_s()))
+        await self._queue(queue).pause()
+        history.stills.append(still := Period("pause", queue, history.now_s()))
+        history.note(f"the operator has paused {queue}")
+
+        await asyncio.sleep(seconds)
+        history.note(f"the operator resumes {queue}")
+        still.ended_s = history.now_s()
+        await self._queue(queue).resume()
+        pause.ended_s = history.now_s()
+
+    def _queue(self, name: str) -> logmq.AsyncQueue:
+        return self._mq.queue(GROUP, topic_of(name))
+
+    async def _find(self, state: str) -> list[Job]:
+        listed = [one for queue in self._history.settings.queues for one in await self._queue(queue).list_jobs(state)]
+        return [job for job in self._history.jobs if job.uuid in {one.uuid for one in listed}]
+
+    async def _change(self, kind: str, job: Job, change: Awaitable[int]) -> None:
+        history, began_s = self._history, self._history.now_s()
+        try:
+            has_changed = await change
+        except (logmq.JobFinished, logmq.WrongJobState, logmq.UnknownJob) as refusal:
+            history.note(f"the operator cannot {kind} {job}: {refusal}", job)
+            return
+        if has_changed:
+            job.operations.append(Operation(kind, began_s, history.now_s(), is_certain=True))
+        if has_changed and kind == "cancel":
+            history.answer(job, "cancel", began_s, "cancelled")
+        history.note(f"the operator asked at {began_s % 86_400:.3f} to {kind} {job}: {has_changed}", job)
+
+    async def _change_many(self, kind: str, what: str, change: Awaitable[int], **shared: str) -> None:
+        """It may have changed any job whose call has the `shared` values."""
+        history, began_s = self._history, self._history.now_s()
+        count = await change
+        history.note(f"the operator asked at {began_s % 86_400:.3f} to {kind} {what}: {count} jobs")
+        for job in _having(history.jobs, shared) if count else ():
+            job.operations.append(Operation(kind, began_s, history.now_s(), is_certain=False))
+
+
+def _having(jobs: Iterable[Job], values: dict[str, str]) -> list[Job]:
+    return [job for job in jobs if all(getattr(job.call, name) == value for name, value in values.items())]

@@ -1,0 +1,108 @@
+"""Bugs that are put into the product on purpose, to prove that the campaign finds such bugs."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+
+from logmq.broker.queues import conditions, dependencies
+from logmq.broker.queues.conditions import Conditions
+from logmq.broker.queues.job_index import JobIndex
+from logmq.broker.queues.results import Results
+from logmq.protocols.http.handlers import records
+
+Patch = pytest.MonkeyPatch
+
+
+class PlantedBug(NamedTuple):
+    name: str
+    plant: Callable[[Patch], None]
+    rule: str
+    seed: int
+    """One that is known to break this rule with the bug, and no rule without it."""
+
+
+PLANTED_BUGS: list[PlantedBug] = []
+
+
+def planted(rule: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
+    return lambda plant: PLANTED_BUGS.append(PlantedBug(plant.__name__, plant, rule, seed))
+
+
+@planted("?", seed=0)
+def a_long_poll_is_never_woken(patch: Patch) -> None:
+    """It finds the new records only when its time is up."""
+    wait_for_client = records.wait_for_client
+
+    async def wait_until_timeout(request: Any, waiting: Any) -> bool:
+        waiting.close()
+        return await wait_for_client(request, asyncio.sleep(int(request.query_params["timeout_ms"]) / 1000))
+
+    patch.setattr(records, "wait_for_client", wait_until_timeout)
+
+
+@planted("?", seed=0)
+def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
+    patch.setattr(dependencies, "state_of", lambda *_: "still unfinished")
+
+
+@planted("?", seed=0)
+def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
+    def resume(self: Conditions, job: Any) -> None:
+        if job.exclusive is not None:
+            self.holders.setdefault(job.exclusive, job)
+
+    patch.setattr(Conditions, "_resume", resume)
+
+
+@planted("?", seed=0)
+def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
+    """So later calls are merged into it, although it will not see what has caused them."""
+    resume = Conditions._resume
+    resumed = set()
+
+    def resume_any(self: Conditions, job: Any) -> None:
+        resume(self, job)
+        resumed.add(job)
+        if job.unique is not None:
+            self._latest[job.unique] = job
+
+    can_start = conditions._Job.can_start
+    patch.setattr(Conditions, "_resume", resume_any)
+    patch.setattr(conditions._Job, "can_start", lambda job, now_ms: job in resumed or can_start(job, now_ms))
+
+
+@planted("?", seed=0)
+def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
+    """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
+    oldest, forget = Results._oldest, Results._forget
+
+    def choose(self: Results) -> Any:
+        self.chosen = oldest(self)
+        return self.chosen
+
+    patch.setattr(Results, "_oldest", choose)
+    patch.setattr(Results, "_forget", lambda self, _moved: forget(self, self.chosen))
+
+
+@planted("?", seed=0)
+def a_matching_hash_is_trusted(patch: Patch) -> None:
+    """The job index no longer compares the key of a message with the one that it was asked for."""
+    messages_of = JobIndex.messages_of
+
+    class EveryKey(tuple):
+        def __contains__(self, _key: object) -> bool:
+            return True
+
+    async def trusting(self: JobIndex, *arguments: Any) -> Any:
+        keys_of = self.log.keys_of
+        self.log = self.log._replace(keys_of=lambda message: EveryKey(keys_of(message)))
+        async with aclosing(messages_of(self, *arguments)) as blocks:
+            async for messages in blocks:
+                yield messages
+
+    patch.setattr(JobIndex, "messages_of", trusting)

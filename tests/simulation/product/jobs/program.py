@@ -1,0 +1,208 @@
+"""Generates what an application, its operator and its bad luck do, from a seed.
+
+Each seed turns a random subset of the features on. A few features at a time meet each other far more often than all of
+them would (Groce et al., "Swarm Testing", 2012).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from random import Random
+from typing import NamedTuple
+
+DAY_S = 86_400
+TASKS = ("load", "store")
+
+_OPTIONS = ("delay", "priority", "parents", "unique", "exclusive", "key order", "expiry", "deduplication")
+_BEHAVIOURS = ("raise", "reject", "snooze", "hang")
+_OPERATIONS = ("retry", "retry task", "hurry", "cancel", "cancel task", "purge", "pause")
+_BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers")
+_CLUSTER_FAULTS = ("refuse writes", "refuse writes", "slow store", "cut off broker")
+_WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker")
+_SURROUNDINGS = ("limits", "prefetch", "backlog", "short retention", "weeks", "wrong clocks", "slow storage", "events")
+_QUESTIONS = ("questions", "waiters", "read parents", "alerts")
+
+
+@dataclass(frozen=True)
+class Call:
+    """A call of a task, with the options of `using`, and what the task does."""
+
+    number: int
+    task: str
+    queue: str
+    duration_s: float = 0
+    script: tuple[str, ...] = ()
+    """What its first runs do instead of returning: "raise", "reject", "snooze" or "hang"."""
+    delay_s: float = 0
+    priority: int = 0
+    parents: tuple[int, ...] = ()
+    even_if_failed: bool = False
+    unique: str | None = None
+    exclusive: str | None = None
+    key: str | None = None
+    expires_s: float | None = None
+    dedup_id: str | None = None
+
+    def __str__(self) -> str:
+        options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]
+        return " ".join([f"#{self.number} {self.task} in {self.queue}", *options])
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Those of the brokers, the group, the tasks and the workers."""
+
+    broker_count: int
+    queues: tuple[str, ...]
+    partition_count: int
+    lock_s: float
+    key_order: bool
+    max_in_progress: int | None
+    rate_limit: float | None
+    dedup_window_s: float
+    retention_s: float
+    max_attempts: int
+    backoff_s: float
+    time_limit_s: float
+    snooze_s: float
+    worker_count: int
+    concurrency: int
+    prefetch: int
+    skew_s: float
+    """By how much the clocks of two brokers, or of one before and after a restart, may differ."""
+
+
+class Step(NamedTuple):
+    """Something to do after a pause. `seconds` is how long it lasts."""
+
+    pause_s: float
+    action: str
+    seconds: float = 0
+    calls: tuple[Call, ...] = ()
+
+
+class Phase(NamedTuple):
+    """The steps of each actor happen in order, and the actors work side by side. Then `skipped_s` pass."""
+
+    application: list[Step]
+    operator: list[Step]
+    faults: list[Step]
+    workers_start_s: float
+    skipped_s: float
+
+
+@dataclass(frozen=True)
+class Program:
+    features: list[str]
+    settings: Settings
+    phases: list[Phase]
+
+
+def generate(random: Random, broker_count: int) -> Program:
+    features = []
+    for kind in (_OPTIONS, _BEHAVIOURS, _OPERATIONS, _BROKER_FAULTS + _WORKER_FAULTS, _SURROUNDINGS, _QUESTIONS):
+        share = random.choice([0.15, 0.35, 0.6])
+        features += [feature for feature in kind if random.random() < share]
+    if broker_count > 1:  # such seeds are dear, so each has a fault that only a cluster can have
+        features.append(random.choice(_CLUSTER_FAULTS))
+
+    faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
+    generator = _Generator(random, features, broker_count)
+    phases = [generator.phase(faults) for _ in range(random.choice([1, 1, 2, 2]))]
+    return Program(features, generator.settings, phases)
+
+
+class _Generator:
+    def __init__(self, random: Random, features: list[str], broker_count: int) -> None:
+        self._random = random
+        self._features = features
+        self._call_count = 0
+        self._option_share = random.choice([0.3, 0.5, 0.8])
+        self.settings = Settings(
+            broker_count=broker_count,
+            queues=("red", "green", "blue")[: random.choice([1, 2, 2, 3])],
+            partition_count=random.choice([1, 1, 2, 4]),
+            lock_s=random.choice([3, 6]),
+            key_order="key order" in features,
+            max_in_progress=self._choose("limits", [None, 1, 2]),
+            rate_limit=self._choose("limits", [None, 1, 4]),
+            dedup_window_s=random.choice([5, 300]),
+            retention_s=self._choose("short retention", [4, 15]) or DAY_S,
+            max_attempts=random.choice([1, 2, 3]),
+            backoff_s=random.choice([0.01, 0.5, 2]),
+            time_limit_s=5,
+            snooze_s=random.choice([0, 1.5]),
+            worker_count=random.choice([1, 2, 2]),
+            concurrency=random.choice([1, 2, 4]),
+            prefetch=self._choose("prefetch", [1, 5]) or 0,
+            skew_s=self._choose("wrong clocks", [0, 0.3, 2]) or 0,
+        )
+
+    def _choose(self, feature: str, values: list):
+        """None if the feature is off."""
+        return self._random.choice(values) if feature in self._features else None
+
+    def _sometimes(self, feature: str, values: list):
+        """The same, but also None for some of the calls."""
+        return self._choose(feature, values) if self._random.random() < self._option_share else None
+
+    def phase(self, faults: tuple[str, ...]) -> Phase:
+        random = self._random
+        length_s = random.choice([3, 10, 20])
+        application = []
+        for pause_s in self._pauses(random.randint(4, 10), length_s):
+            calls = tuple(self._call() for _ in range(random.choice([1, 1, 1, 2, 4])))
+            application.append(Step(pause_s, "enqueue", calls=calls))
+
+        return Phase(
+            application,
+            self._steps(_OPERATIONS, random.randint(1, 4), length_s + 3),
+            self._steps(faults, random.randint(0 if self.settings.broker_count == 1 else 1, 3), length_s + 3),
+            workers_start_s=self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
+            skipped_s=self._choose("weeks", [0, 2 * DAY_S, 20 * DAY_S]) or 0,
+        )
+
+    def _pauses(self, count: int, length_s: float) -> list[float]:
+        """Some are next to nothing, so that steps race with what the last one has caused."""
+        longest_s = 3 * length_s / max(count, 1)
+        return [self._random.uniform(0, self._random.choice([0.02, longest_s, longest_s])) for _ in range(count)]
+
+    def _steps(self, actions: tuple[str, ...], count: int, length_s: float) -> list[Step]:
+        if not (chosen := [action for action in actions if action in self._features]):
+            return []
+        durations_s = [0.5, 2, self.settings.lock_s + 2, 3 * self.settings.lock_s]
+        pauses_s = self._pauses(count, length_s)
+        return [Step(pause_s, self._random.choice(chosen), self._random.choice(durations_s)) for pause_s in pauses_s]
+
+    def _call(self) -> Call:
+        random = self._random
+        number = self._call_count
+        self._call_count += 1
+
+        recent = range(max(0, number - 6), number)
+        parent_count = min(self._sometimes("parents", [1, 1, 2, 3]) or 0, len(recent))
+        unique = self._sometimes("unique", ["u1", "u1", "u2"])
+        dedup_id = self._sometimes("deduplication", [None, "d1", "d2"])
+        delays_s = [0.3, 2, 7, 3 * DAY_S] if "weeks" in self._features else [0.3, 2, 7]
+        return Call(
+            number,
+            task=random.choice([TASKS[0], *TASKS]),
+            queue=random.choice(self.settings.queues),
+            duration_s=random.choice([0, 0, 0.01, 0.3, 1, self.settings.time_limit_s - 1]),
+            script=self._script(),
+            delay_s=self._sometimes("delay", delays_s) or 0,
+            priority=self._sometimes("priority", [-5, 1, 50]) or 0,
+            parents=tuple(sorted(random.sample(recent, parent_count))),
+            even_if_failed=parent_count > 0 and random.random() < 0.2,
+            unique=unique,
+            exclusive=self._sometimes("exclusive", ["x1", "x1", "x2"]),
+            key=self._sometimes("key order", ["k1", "k1", "k2"]),
+            expires_s=self._sometimes("expiry", [1, 5, 60]),
+            dedup_id=dedup_id,
+        )
+
+    def _script(self) -> tuple[str, ...]:
+        behaviours = [behaviour for behaviour in _BEHAVIOURS if behaviour in self._features]
+        if not behaviours or self._random.random() < 0.6:
+            return ()
+        return tuple(self._random.choices(behaviours, k=self._random.randint(1, self.settings.max_attempts)))

@@ -1,0 +1,145 @@
+"""Every way of asking about a job. Each puts its answers into the history, in the words of the glossary."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any
+
+from tests.simulation.product.jobs.application import GROUP, Application, topic_of
+from tests.simulation.product.jobs.history import History, Job
+from tests.simulation.product.simulation import Simulation
+
+import logmq
+
+_WAIT_S = 20
+
+
+class Questions:
+    """Most are asked by a process that knows only the uuids."""
+
+    def __init__(self, simulation: Simulation, application: Application, history: History) -> None:
+        self._simulation = simulation
+        self._application = application
+        self._history = history
+        self._process = application.process("status-page")
+        self._ways_for_one = (self._by_handle, self._by_uuid, self._by_http, self._by_history)
+        self._ways_for_all = (self._by_search, self._by_lists)
+
+    async def ask_at_random(self) -> None:
+        random = self._simulation.random
+        while True:
+            await asyncio.sleep(random.uniform(0, random.choice([0.05, 3])))
+            if jobs := [job for job in self._history.jobs if job.uuid]:
+                way = random.choice(2 * self._ways_for_one + self._ways_for_all)
+                await self._ask(way() if way in self._ways_for_all else way(random.choice(jobs[-8:])))
+
+    async def ask_everything(self) -> None:
+        for way in self._ways_for_all:
+            await self._ask(way())
+        for job in self._history.jobs:
+            for way in self._simulation.random.sample(self._ways_for_one, 2):
+                await self._ask(way(job))
+
+    async def wait_for(self, job: Job) -> None:
+        """Wait for the job's end in one of the ways that block."""
+        await self._ask(self._simulation.random.choice([self._by_result, self._by_long_poll])(job))
+
+    async def _ask(self, question: Any) -> None:
+        """A request of our own over HTTP is not repeated, so a fault may leave it without an answer."""
+        with suppress(ConnectionError):
+            await self._process.party.start(question)
+
+    def _handle(self, job: Job) -> logmq.AsyncTaskJob:
+        return self._process.tasks[job.call.task].job(job.uuid)
+
+    # -- ways that follow a unique job to the one that does its work ---------------------------------------------------
+
+    async def _by_handle(self, job: Job) -> None:
+        await self._application.web.party.start(self._status(job, "status", self._application.handles[job]))
+
+    async def _by_uuid(self, job: Job) -> None:
+        await self._status(job, "status by uuid", self._handle(job))
+
+    async def _status(self, job: Job, way: str, handle: logmq.AsyncTaskJob) -> None:
+        asked_s = self._history.now_s()
+        try:
+            self._note_status(job, way, asked_s, await handle.status())
+        except logmq.UnknownJob:
+            self._history.answer(job, way, asked_s, "unknown")
+
+    async def _by_result(self, job: Job) -> None:
+        asked_s = self._history.now_s()
+        try:
+            self._history.answer(job, "result", asked_s, "done", await self._handle(job).result())
+        except logmq.TaskFailed as failure:
+            self._note_status(job, "result", asked_s, failure.status)
+        except logmq.UnknownJob:
+            self._history.answer(job, "result", asked_s, "unknown")
+
+    def _note_status(self, job: Job, way: str, asked_s: float, status: logmq.TaskStatus) -> None:
+        if status.ended is not None and status.ended.outcome == "duplicate":
+            self._history.answer(job, way, asked_s, "duplicate", original_uuid=status.ended.duplicate_of)
+        else:
+            remark = status.waits_for or (status.error and status.error.splitlines()[0])
+            self._history.answer(job, way, asked_s, status.state, status.result, remark=remark)
+
+    # -- ways that tell of the job itself ------------------------------------------------------------------------------
+
+    async def _by_http(self, job: Job) -> None:
+        await self._get(job, "HTTP", f"/groups/{GROUP}/jobs/{job.uuid}")
+
+    async def _by_long_poll(self, job: Job) -> None:
+        target = f"/groups/{GROUP}/queues/{topic_of(job.call.queue)}/jobs/{job.uuid}?timeout_ms={1000 * _WAIT_S}"
+        await self._get(job, "long poll", target)
+
+    async def _get(self, job: Job, way: str, target: str) -> None:
+        history, asked_s = self._history, self._history.now_s()
+        status, found = await self._simulation.http("GET", target)
+        if status == 404:
+            history.answer(job, way, asked_s, "unknown")
+        elif status == 200:
+            ended = found.get("ended") or {}
+            state = ended.get("outcome") or found.get("outcome") or _task_state(found["state"], found.get("waits_for"))
+            history.answer(job, way, asked_s, state, found.get("result"), original_uuid=ended.get("duplicate_of"))
+            if found.get("uuid") not in {None, job.uuid}:
+                history.errors.append(f"{way} has answered a question about {job} with another job")
+        elif status != 503:
+            history.errors.append(f"GET {target} has the status {status}: {found}")
+
+    async def _by_history(self, job: Job) -> None:
+        """Its last record says how a job has ended, unless the operator has retried it since."""
+        asked_s = self._history.now_s()
+        with suppress(logmq.UnknownJob):
+            records = await self._handle(job).history()
+            if not records or records[-1].outcome == "retried":
+                self._history.answer(job, "history", asked_s, "unrecorded")
+            elif records[-1].outcome != "failed" or not job.operations_of("retry", "hurry"):
+                self._history.answer(job, "history", asked_s, records[-1].outcome, original_uuid=records[-1].duplicate_of)
+
+    async def _by_search(self) -> None:
+        asked_s = self._history.now_s()
+        jobs = [job for job in self._history.jobs if job.uuid]
+        found = {one.uuid: one for one in await self._process.mq.search_jobs(limit=1000)}
+        for job in jobs:
+            if (one := found.get(job.uuid)) is None:
+                self._history.answer(job, "search", asked_s, "unknown")
+            elif one.ended is not None and one.ended.outcome == "duplicate":
+                self._history.answer(job, "search", asked_s, "duplicate", original_uuid=one.ended.duplicate_of)
+            else:
+                self._history.answer(job, "search", asked_s, one.state)
+
+    async def _by_lists(self) -> None:
+        for queue in self._history.settings.queues:
+            for state in (self._simulation.random.choice(["ready", "delayed", "running"]), "dead"):
+                asked_s = self._history.now_s()
+                for one in await self._process.mq.queue(GROUP, topic_of(queue)).list_jobs(state):
+                    for job in [job for job in self._history.jobs if job.uuid == one.uuid]:
+                        self._history.answer(job, "list", asked_s, one.outcome or _task_state(state, one.waits_for))
+
+
+def _task_state(queue_state: str, waits_for: str | None) -> str:
+    """The glossary's table."""
+    if queue_state == "dead":
+        return "failed"
+    return "waiting" if queue_state == "delayed" and waits_for else queue_state

@@ -1,0 +1,80 @@
+"""Generated programs on the whole product, judged by the model; and proof that this finds faults."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.simulation.product.jobs.campaign import Outcome, run_seed
+from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, KnownFault, known_fault_of
+from tests.simulation.product.jobs.model import Violation
+from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS, PlantedBug
+
+_COMMAND = "python -m tests.simulation.product.jobs"
+_QUICK_COUNT = 4
+_CI_COUNT = 200
+_LONG_COUNT = 10_000
+_SEEDS_PER_LONG_TEST = 20
+
+
+def unexplained(outcome: Outcome) -> list[Violation]:
+    return [violation for violation in outcome.violations if known_fault_of(violation, outcome.history) is None]
+
+
+def check(seed: int) -> None:
+    outcome = run_seed(seed)
+    for violation in unexplained(outcome):
+        pytest.fail(f"{outcome.report(violation)}\nTo run it again: {_COMMAND} {seed}", pytrace=False)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(_QUICK_COUNT), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT))]
+)
+def test_the_product_follows_the_model(seed: int) -> None:
+    check(seed)
+
+
+@pytest.mark.parametrize("first_seed", range(_CI_COUNT, _LONG_COUNT, _SEEDS_PER_LONG_TEST))
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_the_product_follows_the_model_at_length(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + _SEEDS_PER_LONG_TEST):
+        check(seed)
+
+
+@pytest.mark.parametrize("fault", KNOWN_FAULTS, ids=lambda fault: fault.name)
+@pytest.mark.slow
+def test_a_known_fault_still_exists(fault: KnownFault) -> None:
+    outcome = run_seed(fault.seed)
+    found = [known_fault_of(violation, outcome.history) for violation in outcome.violations]
+    assert fault in found, f"if it is fixed, delete it; or find a seed: {_COMMAND} 0 --count 2000 --find {fault.name}"
+
+
+@pytest.mark.parametrize("bug", PLANTED_BUGS, ids=lambda bug: bug.name)
+@pytest.mark.slow
+def test_the_campaign_finds_a_planted_bug(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert unexplained(run_seed(bug.seed)) == []
+
+    bug.plant(monkeypatch)
+    rules = [violation.rule for violation in unexplained(run_seed(bug.seed))]
+    assert bug.rule in rules, f"find another seed: {_COMMAND} 0 --count 2000 --find {bug.name}"
+
+
+_PRINT_STORY = """
+import sys
+from tests.simulation.product.jobs.campaign import run_seed
+print(run_seed(int(sys.argv[1])).history.whole_story(), end="")
+"""
+
+
+@pytest.mark.parametrize("seed", [3, 9], ids=["single", "cluster"])
+@pytest.mark.slow
+def test_a_seed_gives_the_same_run_in_another_process(seed: int) -> None:
+    """That process has other addresses and other hashes of strings, and has run nothing before."""
+    environment = {**os.environ, "PYTHONHASHSEED": "random"}
+    root = Path(__file__).parents[4]
+    printed = subprocess.check_output([sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=root, env=environment, text=True)
+    assert run_seed(seed).history.whole_story() == printed

@@ -303,7 +303,10 @@ async def unfinished_job(served: ServedQueue, id: JobId) -> JobReport | None:
 async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
     """Whether a record is the marker of a transaction, or belongs to an aborted one that the group does not see."""
     uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
-    window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
+    try:
+        window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
+    except OffsetOutOfRange:  # retention has deleted it since it was read, so the job is finished
+        return False
     batches = [header for _, header in window.headers if not header.attributes & CONTROL]
     return not any(header.base_offset <= id.offset < header.next_offset for header in batches)
 

@@ -311,3 +311,24 @@ async def test_parents_make_room_when_they_end_or_their_child_does(rig: Rig) -> 
     await rig.send(call(5), after=uuids(11, 12, 13, 14))
     assert await rig.take() == []
     assert (await waits_for(rig, 4)).startswith("4 of its 4 parents")
+
+
+@on_one_broker
+async def test_a_finished_job_is_found_while_retention_deletes_its_message(
+    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The lookup reads the message twice, and retention gets in between."""
+    await prepare(rig)
+    await rig.send(call(1))
+    await rig.ack(*await rig.take(1))
+    with_message = admin._with_message
+
+    async def read_and_delete(*arguments: Any) -> Any:
+        job = await with_message(*arguments)
+        await rig.maintain(20)
+        return job
+
+    monkeypatch.setattr(admin, "_with_message", read_and_delete)
+    job = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))
+    assert rig.broker.records.bounds(TopicPartition(TOPIC, 0)).log_start_offset == 1
+    assert (job.state, job.ended.outcome) == (None, "done")

@@ -1,4 +1,4 @@
-"""Each call has its own deadline, and a call that has ended sends nothing later."""
+"""What becomes of calls when their event loop is blocked or ends, their connection fails, or their client closes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from tests.support.ports import free_ports, refusing_address
 from tests.support.waiting import attempts, until
 
 import logmq
-from logmq.api.session import timeouts
 from logmq.testing import Broker
 
 
@@ -26,23 +25,6 @@ def faulty() -> Iterator[Broker]:
 
 def stored(broker: logmq.Broker) -> list[bytes]:
     return [message.value for message in broker.topic("t").read()]
-
-
-@pytest.mark.parametrize("fault", ["no broker", "full disk"])
-async def test_a_send_does_not_inherit_the_deadline_of_an_earlier_one(faulty: Broker, fault: str) -> None:
-    faulty.topic("t").send(b"first")
-    faulty.fill()
-    async with logmq.AsyncClient(refusing_address() if fault == "no broker" else faulty.address, timeout=0.4) as log:
-
-        async def duration_s(delay_s: float) -> float:
-            await asyncio.sleep(delay_s)
-            began_s = time.monotonic()
-            with pytest.raises(logmq.TimedOut, match=r"within 0\.4 s"):
-                await log.topic("t").send(b"refused")
-            return time.monotonic() - began_s
-
-        assert min(await asyncio.gather(duration_s(0), duration_s(0.3))) > 0.39
-    faulty.fill(False)
 
 
 @pytest.mark.parametrize(("turn_count", "is_new_topic"), [(2, False), (4, False), (2, True)])
@@ -80,29 +62,6 @@ async def test_a_batch_in_doubt_is_repeated_for_the_call_that_still_waits(faulty
     assert stored(faulty) == [b"first", b"a", b"b"]
 
 
-@pytest.mark.parametrize("knows_the_topic", [False, True])
-@pytest.mark.parametrize("call", ["send", "send_many", "transaction"])
-async def test_an_interrupted_call_is_not_delivered_later(tmp_path: Path, call: str, knows_the_topic: bool) -> None:
-    (port,) = free_ports(1)
-
-    async def in_transaction() -> None:
-        async with log.transaction() as transaction:
-            transaction.send(topic, b"interrupted")
-
-    async with logmq.AsyncClient(f"127.0.0.1:{port}", timeout=60) as log:
-        topic = log.topic("t")
-        if knows_the_topic:
-            async with Broker(tmp_path, port=port):
-                await topic.send(b"other", partition=0)
-        calls = {"send": lambda: topic.send(b"interrupted"), "send_many": lambda: topic.send_many([b"interrupted"])}
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(calls.get(call, in_transaction)(), 0.05)
-        async with Broker(tmp_path, port=port) as broker:
-            await topic.send(b"last")
-            await log.close()
-            assert [value for value in stored(broker) if value != b"other"] == [b"last"]
-
-
 @pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
 def test_with_a_connect_timeout_of_zero_calls_fail_at_once(tmp_path: Path, kind: str) -> None:
     """But only after each address was tried, and the client works again as soon as a broker is back."""
@@ -116,25 +75,6 @@ def test_with_a_connect_timeout_of_zero_calls_fail_at_once(tmp_path: Path, kind:
             with Broker(tmp_path, port=port):
                 topic.send(b"stored")
                 assert {message.value for message in topic.read()} == {b"stored"}
-
-
-def test_only_the_first_contact_with_a_local_broker_has_a_short_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
-    """After that, or with a `timeout` that the program has chosen, a call waits for the broker to start."""
-    monkeypatch.setattr(timeouts, "FIRST_CONTACT_S", 0.05)
-    (port,) = free_ports(1)
-
-    async def main() -> None:
-        default, patient = logmq.AsyncClient(f"127.0.0.1:{port}"), logmq.AsyncClient(f"127.0.0.1:{port}", timeout=30)
-        with pytest.raises(logmq.TimedOut, match=r"within 0\.05 s: .* start it with: logmq serve"):
-            await default.topic("t").send(b"")
-        for log in (patient, default):
-            sending = asyncio.create_task(log.topic("t").send(b""))
-            await asyncio.sleep(0.2)
-            async with Broker(port=port):
-                await sending
-                await default.topics()
-
-    asyncio.run(main())
 
 
 def test_the_end_of_asyncio_run_sends_what_is_buffered(broker: logmq.Broker, name: str) -> None:

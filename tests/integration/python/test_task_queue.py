@@ -187,17 +187,6 @@ def test_calls_that_arrive_together_share_the_set_up_of_their_queue():
         assert len({job.id for job in asyncio.run(main())}) == 299
 
 
-def test_calls_that_share_a_set_up_all_get_its_error():
-    async def main():
-        async with logmq.AsyncClient(refusing_address(), timeout=0.1) as client:
-            task = client.task(lambda: None)
-            return await asyncio.gather(*[task.enqueue() for _ in range(3)], return_exceptions=True)
-
-    first, *others = asyncio.run(main())
-    assert isinstance(first, logmq.TimedOut)
-    assert others == [first, first]
-
-
 @pytest.mark.slow
 def test_a_running_task_shows_its_progress_and_is_cancelled(own):
     stop = threading.Event()

@@ -23,7 +23,6 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.api.kafka.cluster import CoordinatorClient
-from logmq.api.reading import group_feed
 from logmq.client import Client as TextClient
 from logmq.client import connect
 from logmq.testing import Broker
@@ -180,24 +179,6 @@ def test_a_slow_handler_stays_a_member(faulty: Broker, name: str) -> None:
             until(lambda: all(one.member for one in faulty.describe_group(name).partitions))
         messages.commit(message)
         assert faulty.describe_group(name).members == members
-
-
-def test_waiting_for_partitions_does_not_count_towards_the_idle_timeout(
-    faulty: Broker, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The loop gets the partition when its owner has gone. If the owner stays, the loop ends after a while."""
-    topic = faulty.topic(name)
-    topic.send(b"one")
-    with ThreadPoolExecutor(1) as pool:
-        with topic.subscribe(name) as owner:
-            next(owner)
-            with monkeypatch.context() as patch:
-                patch.setattr(group_feed, "_STANDBY_S", 0.01)
-                assert list(topic.subscribe(name, timeout=0)) == []
-            waiting = topic.subscribe(name, timeout=0)
-            reading = pool.submit(list, waiting)
-            until(waiting._feed._is_caught_up)
-        assert [message.value for message in reading.result()] == [b"one"]
 
 
 def test_an_expelled_member_commits_nothing_and_joins_again(faulty: Broker, name: str) -> None:

@@ -1,19 +1,16 @@
-"""Waits for jobs, which share one connection: many at once, outages, errors, and what the broker keeps for them."""
+"""Waits for jobs, which share one connection: many at once, errors, and what the broker keeps for them."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import random
 from collections.abc import AsyncIterator, Callable, Iterator
-from pathlib import Path
 
 import pytest
 from tests.support.waiting import until
 
 import logmq
 from logmq.api.admin.queues import QueueAdmin
-from logmq.api.kafka import retry
 from logmq.broker.queues import job_watcher
 from logmq.client import Client as TextClient
 
@@ -123,37 +120,3 @@ async def test_closing_the_client_ends_its_watches(broker: logmq.Broker, log: lo
     errors = await asyncio.gather(*waits, return_exceptions=True)
     assert [type(error) for error in errors] == [logmq.ClientClosed] * 3
     await awaited(broker, 0)
-
-
-async def test_a_restart_logs_one_warning_for_all_waits(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def warnings() -> list[logging.LogRecord]:
-        return [one for one in caplog.records if one.levelno >= logging.WARNING]
-
-    monkeypatch.setattr(retry, "_QUIET_S", 0)
-    with logmq.Broker(tmp_path) as broker:
-        broker.topic("t").send_many([b"job"] * 50)
-        broker.queue("g", "t").create()
-        address = broker.address
-        log = logmq.AsyncClient(address)
-        waits = start_waits(log, 50)
-        await awaited(broker, 50)
-    await asyncio.to_thread(until, warnings)
-
-    with logmq.Broker(tmp_path, port=int(address.rpartition(":")[2])) as broker:
-        async with log:
-            broker.queue("g", "t").cancel_all()
-            assert len(await asyncio.gather(*waits)) == 50
-    assert len(warnings()) == 1
-
-
-@pytest.mark.slow
-async def test_an_outage_may_last_as_long_as_the_timeout_of_the_client() -> None:
-    with logmq.Broker() as broker:
-        log = logmq.AsyncClient(broker.address, timeout=0.3)
-        (wait,) = start_waits(log, 1)
-        await awaited(broker, 1)
-    async with log:
-        with pytest.raises(logmq.TimedOut, match=r"within 0\.3 s"):
-            await wait

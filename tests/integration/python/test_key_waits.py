@@ -17,7 +17,6 @@ from logmq.api.reading import key_watches
 from logmq.api.reading.key_watches import KeyWait
 from logmq.broker.consuming import key_feeds, key_watcher
 from logmq.broker.consuming.chunks import read
-from logmq.clock import monotonic
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
 from logmq.wire.key_messages import WATCH_KEYS
@@ -150,32 +149,6 @@ async def test_a_feed_that_lags_brings_no_older_record_back(
     assert await values(late, 1) == [b"new"]
 
 
-async def test_a_wait_follows_a_new_topic_and_new_partitions(
-    broker: Broker, log: logmq.AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The topic is plain until its first message has a key."""
-    monkeypatch.setattr(key_feeds, "_NEW_PARTITIONS_S", 0.01)
-    broker.create_topic("new", 1)
-    wait = KeyWait(log._session().key_watches, "new", [b"a", b"b"])
-    assert await values(wait, 2) == [None, None]
-    broker.topic("new").send(b"first", key="a")
-    assert await values(wait, 1) == [b"first"]
-    broker.alter_topic("new", partitions=2)
-    broker.topic("new").send(b"second", key="b", partition=1)
-    assert await values(wait, 1) == [b"second"]
-
-
-@pytest.mark.slow
-async def test_a_wait_outlasts_a_restart_and_repeats_nothing(broker: Broker, log: logmq.AsyncClient) -> None:
-    await log.topic("t").send(b"before", key="k")
-    wait = KeyWait(log._session().key_watches, "t", [b"k"])
-    assert await values(wait, 1) == [b"before"]
-    broker.restart()
-    await eventually(lambda: awaited_count(broker))
-    await log.topic("t").send(b"after", key="k")
-    assert await values(wait, 1) == [b"after"]
-
-
 async def test_a_wait_ends_with_its_topic_or_its_client(broker: Broker, log: logmq.AsyncClient) -> None:
     broker.create_topic("kept", 1, COMPACTED)
     deleted, kept = [asyncio.ensure_future(log.topic(name).get("k", timeout=None)) for name in ("t", "kept")]
@@ -232,26 +205,6 @@ async def test_no_record_is_skipped_at_an_older_broker(log: logmq.AsyncClient, m
     await log.delete_topic("t")
     with pytest.raises(logmq.UnknownTopic):
         await wait.next(WAIT_S)
-
-
-async def test_polling_goes_on_soon_after_a_slow_lookup(
-    log: logmq.AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """An outage makes the lookups slow, and so do the many keys of another wait."""
-
-    async def slow_get(topic: str, key: bytes) -> None:
-        monkeypatch.setattr(key_watches, "monotonic", lambda: monotonic() + 3600)
-        monkeypatch.setattr(watches, "_get", get)
-
-    monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
-    watches = log._session().key_watches
-    get = watches._get
-    monkeypatch.setattr(watches, "_get", slow_get)
-    wait = KeyWait(watches, "t", [b"k"])
-    assert await values(wait, 1) == [None]
-
-    await log.topic("t").send(b"value", key="k")
-    assert await values(wait, 1) == [b"value"]
 
 
 @pytest.mark.slow

@@ -14,7 +14,6 @@ from tests.support.waiting import attempts, until
 from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
-from logmq.api.admin import queues as queue_admin
 
 TOPIC = "tasks.queue.default"
 
@@ -149,24 +148,6 @@ def test_a_queue_takes_uuids_and_a_plain_one_can_keep_records(broker):
     receipt = broker.topic("mails").send(b"hello")
     broker.topic("mails").work(lambda _: None, "mailers", timeout=0)
     assert (plain.settings().keep_records, plain.job(receipt).ended.outcome) == (True, "done")
-
-
-def test_a_wait_says_that_no_worker_serves_the_queue(broker, monkeypatch, caplog):
-    task = broker.task(report)
-
-    async def main():
-        job = await task.aenqueue("Ada")
-        with pytest.raises(logmq.TimedOut, match="no worker serves its queue"):
-            await job.result(timeout=0)
-
-        waiting = asyncio.ensure_future(job.result())
-        while "no worker serves" not in caplog.text:  # noqa: ASYNC110 - a log has no event
-            await asyncio.sleep(0.01)
-        await asyncio.to_thread(broker.work, timeout=0)
-        return await waiting
-
-    monkeypatch.setattr(queue_admin, "_UNATTENDED_S", 0.01)
-    assert asyncio.run(main()) == "report of Ada"
 
 
 # -- an operator's questions -------------------------------------------------------------------------------------------

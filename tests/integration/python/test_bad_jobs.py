@@ -65,15 +65,6 @@ def test_jobs_that_have_lost_their_worker_run_alone(broker: Broker, name: str) -
     assert seen[1:] == [(2, 1)] * 4
 
 
-def test_a_long_suspect_holds_up_others_only_for_a_while(broker: Broker, name: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr("logmq.api.work.dispatcher._ALONE_S", 0.01)
-    topic, queue = filled(broker, name, b"a", b"b", b"c", backoff=0)
-    lose_worker(queue, broker.port)
-    lose_worker(queue, broker.port)
-    together = threading.Barrier(3, timeout=WAIT_S)
-    topic.work(lambda _: together.wait(), name, concurrency=3, timeout=0, raise_errors=True)
-
-
 def test_jobs_that_have_only_raised_exceptions_still_run_together(broker: Broker, name: str) -> None:
     def handle(job: Any) -> None:
         if job.attempt < 3:

@@ -27,10 +27,6 @@ def network(broker: Broker) -> Iterator[Network]:
         yield made
 
 
-def waits(queue: Any) -> bool:
-    return bool(queue.info().workers)
-
-
 def stream_request_count(broker: Broker) -> float:
     with urlopen(f"http://{broker.address}/metrics", timeout=30) as answer:
         (count,) = re.findall(r'^logmq_requests_total{.*"StreamJobs".*} (.+)$', answer.read().decode(), re.MULTILINE)
@@ -68,35 +64,6 @@ def test_an_outcome_whose_confirmation_is_lost_counts_once(
         until(lambda: len(seen) == 2)
     assert (seen, counts(queue)) == ([b"first", b"second"], (0, 0, 0, 0))
     assert "cannot acknowledge" not in caplog.text
-
-
-def test_heartbeats_keep_an_idle_stream_open(broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If one comes late on a busy machine, the worker starts another stream."""
-    monkeypatch.setattr(stream, "HEARTBEAT_S", 0.02)
-    topic, queue = filled(broker, name)
-    started = threading.Event()
-    with working(topic, lambda _: started.set()):
-        until(lambda: waits(queue))
-        assert not started.wait(0.2)
-        topic.send(b"a")
-        assert started.wait(60)
-
-
-def test_a_worker_with_a_long_job_gets_the_next_one_without_a_heartbeat(
-    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It confirms the delivery by itself, as no outcome follows it in time."""
-    monkeypatch.setattr(stream, "HEARTBEAT_S", 3600)
-    topic, queue = filled(broker, name, lock_time=3600)
-    gate = Gate()
-    with working(topic, gate, concurrency=3):
-        until(lambda: waits(queue))
-        topic.send(b"long")
-        until(lambda: gate.started)
-        assert not gate.open.wait(0.2)  # the follow-up request is due
-        topic.send(b"next")
-        until(lambda: len(gate.started) == 2)
-        gate.open.set()
 
 
 def test_outcomes_that_arrive_while_a_request_is_under_way_share_the_next_one(

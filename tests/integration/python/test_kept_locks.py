@@ -5,7 +5,6 @@ Real time has to pass in these tests, since the broker asks the kernel whether t
 
 from __future__ import annotations
 
-import asyncio
 import ctypes
 import os
 import signal
@@ -22,12 +21,10 @@ from tests.integration.python.queues import counts, filled
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
-from logmq.client.address import Address
 from logmq.testing import Broker
 from logmq.wire.job_messages import JobsRequest
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.wire.jobs import Ack, TakeRequest
 
 LOCK_MS = 600
 
@@ -99,31 +96,6 @@ def test_a_job_may_hold_the_gil_of_the_broker_s_own_process(name: str) -> None:
         job = next(topic.jobs(name, lock_time=0.3))
         ctypes.PyDLL(None).usleep(700_000)
         job.done()
-
-
-async def take(links: JobLinks, name: str, *, keeps_locks: bool) -> Taken:
-    request = JobsRequest(name, [], TakeRequest({name: None}, "worker", 2, 0, LOCK_MS), keeps_locks)
-    (taken,) = (await links.ask(request, 60)).taken
-    return taken
-
-
-def links_to(broker: logmq.Broker) -> JobLinks:
-    return JobLinks(ClusterClient([Address("127.0.0.1", broker.port)], 60))
-
-
-async def test_which_connection_keeps_a_lock(broker: logmq.Broker, name: str) -> None:
-    """The one that last renewed it, also if another job of the lock is finished elsewhere; not an earlier client's."""
-    _, queue = filled(broker, name, *[b"job"] * 4, backoff=3600)
-    first, second = links_to(broker), links_to(broker)
-    await take(second, name, keeps_locks=False)
-    kept = await take(first, name, keeps_locks=True)
-    await second.ask(JobsRequest(name, [Ack(name, 0, [2, 3], Outcome.EXTEND, kept.token, LOCK_MS)], None, True), 60)
-    await first.ask(JobsRequest(name, [Ack(name, 0, [2], Outcome.DONE, kept.token)], None), 60)
-    first.close()
-    await asyncio.sleep(1.5 * LOCK_MS / 1000)
-    assert counts(queue) == (0, 2, 1, 0)
-    second.close()
-    await asyncio.to_thread(until, lambda: counts(queue) == (0, 3, 0, 0))
 
 
 def test_earlier_brokers_can_read_the_requests() -> None:

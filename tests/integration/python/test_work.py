@@ -269,20 +269,6 @@ def test_a_finished_job_leaves_no_timer_behind(broker: Broker, name: str) -> Non
     assert count_jobs_in_memory() - before < 10
 
 
-async def test_a_task_past_its_time_limit_is_cancelled(broker: Broker, name: str) -> None:
-    async def hang(job: logmq.AsyncJob[bytes]) -> None:
-        try:
-            await asyncio.Event().wait()
-        finally:
-            cancelled.append(job.attempt)
-
-    cancelled: list[int] = []
-    _, queue = filled(broker, name, b"a", max_attempts=3, backoff=0)
-    await broker.aio.topic(name).work(hang, name, time_limit=0.01, timeout=0)
-    assert cancelled == [1, 2, 3]
-    assert "in hang\n    await asyncio.Event().wait()" in queue.list_jobs("dead")[0].error
-
-
 # -- stopping ----------------------------------------------------------------------------------------------------------
 
 

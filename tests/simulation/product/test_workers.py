@@ -1,0 +1,146 @@
+"""The timers of a worker: heartbeats, locks, time limits, and how long a job that has lost its worker runs alone."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.simulation.product.brokers import PORT
+from tests.simulation.product.simulation import Simulation, on_one_broker
+
+import logmq
+from logmq.api.jobs.stream import JobStream
+from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.job_links import JobLinks
+from logmq.client.address import Address
+from logmq.wire.job_messages import JobsRequest
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+
+ANSWER_S = 0.1
+"""Enough for the simulated latencies of a few requests."""
+
+
+class Endless:
+    """Its handler notes when each job starts, and never returns."""
+
+    def __init__(self, simulation: Simulation) -> None:
+        self.starts_s: list[float] = []
+        self._simulation = simulation
+
+    async def handle(self, job: logmq.AsyncJob[bytes]) -> None:
+        self.starts_s.append(self._simulation.now_s)
+        await asyncio.Event().wait()
+
+
+@on_one_broker
+async def test_heartbeats_keep_an_idle_stream_open(simulation: Simulation, monkeypatch) -> None:
+    def noting(stream: JobStream, stop):
+        streams.append(stream)
+        return run(stream, stop)
+
+    streams, run = [], JobStream.run
+    monkeypatch.setattr(JobStream, "run", noting)
+    mq, jobs = simulation.client(), Endless(simulation)
+    await mq.create_topic("t")
+    worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g"))
+    await asyncio.sleep(120)
+    assert not jobs.starts_s
+
+    await mq.topic("t").send(b"job")
+    await asyncio.sleep(ANSWER_S)
+    assert (len(jobs.starts_s), len(streams)) == (1, 1)
+    worker.cancel()
+
+
+@on_one_broker
+async def test_a_worker_with_a_long_job_gets_the_next_one_without_a_heartbeat(simulation: Simulation) -> None:
+    """It confirms the delivery by itself, as no outcome follows it in time."""
+    mq, jobs = simulation.client(), Endless(simulation)
+    await mq.create_topic("t")
+    worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g", concurrency=3))
+    for count in (1, 2):
+        await asyncio.sleep(1)
+        await mq.topic("t").send(b"long")
+        await asyncio.sleep(ANSWER_S)
+        assert len(jobs.starts_s) == count
+    worker.cancel()
+
+
+@on_one_broker
+async def test_a_task_past_its_time_limit_is_cancelled(simulation: Simulation) -> None:
+    async def hang(job: logmq.AsyncJob[bytes]) -> None:
+        began_s = simulation.now_s
+        try:
+            await asyncio.Event().wait()
+        finally:
+            durations_s[job.attempt] = simulation.now_s - began_s
+
+    durations_s: dict[int, float] = {}
+    mq = simulation.client()
+    queue = mq.queue("g", "t")
+    await queue.configure(max_attempts=3, backoff=0)
+    await mq.topic("t").send(b"job")
+
+    await mq.topic("t").work(hang, "g", time_limit=60, timeout=0)
+    assert durations_s == pytest.approx({1: 60, 2: 60, 3: 60}, abs=0.01)
+    assert "in hang\n    await asyncio.Event().wait()" in (await queue.list_jobs("dead"))[0].error
+
+
+@on_one_broker
+async def test_a_long_suspect_holds_up_others_for_thirty_seconds(simulation: Simulation) -> None:
+    """The first runs alone for that long. Each of the others then waits as long for the running jobs to end."""
+
+    async def take_all() -> None:
+        async with simulation.client().worker("g", ["t"], lock_time=5) as worker:
+            assert len(await worker.take(3)) == 3
+            await asyncio.Event().wait()
+
+    mq, jobs = simulation.client(), Endless(simulation)
+    await mq.queue("g", "t").configure(backoff=0)
+    await mq.topic("t").send_many([b"a", b"b", b"c"])
+    for name in ("first", "second"):
+        lost = simulation.party(name)
+        lost.start(take_all())
+        await asyncio.sleep(1)
+        simulation.network.kill(lost)
+        await asyncio.sleep(6)
+
+    began_s = simulation.now_s
+    worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g", concurrency=3))
+    await asyncio.sleep(120)
+    assert [start_s - began_s for start_s in jobs.starts_s] == pytest.approx([0, 60, 90], abs=3 * ANSWER_S)
+    worker.cancel()
+
+
+@on_one_broker
+async def test_which_connection_keeps_a_lock(simulation: Simulation) -> None:
+    """The one that last renewed it, also if another job of the lock is finished elsewhere; not an earlier client's."""
+
+    async def take(links: JobLinks, *, keeps_locks: bool) -> Taken:
+        request = JobsRequest("g", [], TakeRequest({"t": None}, "worker", 2, 0, lock_ms), keeps_locks)
+        (taken,) = (await links.ask(request, 60)).taken
+        return taken
+
+    async def delayed_and_running() -> tuple[int, int]:
+        info = await queue.info()
+        assert (info.ready, info.dead) == (0, 0)
+        return info.delayed, info.running
+
+    lock_ms = 30_000
+    mq = simulation.client()
+    queue = mq.queue("g", "t")
+    await queue.configure(backoff=3600)
+    await mq.topic("t").send_many([b"job"] * 4)
+    first, second = [JobLinks(ClusterClient([Address(simulation.hosts[0].name, PORT)], 60)) for _ in range(2)]
+
+    await take(second, keeps_locks=False)
+    kept = await take(first, keeps_locks=True)
+    await second.ask(JobsRequest("g", [Ack("t", 0, [2, 3], Outcome.EXTEND, kept.token, lock_ms)], None, True), 60)
+    await first.ask(JobsRequest("g", [Ack("t", 0, [2], Outcome.DONE, kept.token)], None), 60)
+    first.close()
+    await asyncio.sleep(1.5 * lock_ms / 1000)
+    assert await delayed_and_running() == (2, 1)
+
+    second.close()
+    await asyncio.sleep(lock_ms / 1000)
+    assert await delayed_and_running() == (3, 0)

@@ -91,20 +91,6 @@ def test_a_change_that_arrives_during_a_run_makes_one_more_run_after_it(broker):
     assert states == [("waiting", f"job {first.uuid}, which has the same key")] * 3 + ["again"]
 
 
-def test_a_burst_becomes_one_later_run(broker, define, ran):
-    index = define(unique=True).using(delay=30)
-    jobs = [index.enqueue("a") for _ in range(5)]
-    broker.work(timeout=0)
-    assert (ran, jobs[-1].status().state) == ([], "delayed")
-    assert broker.queue("tasks", TOPIC).info().next_due is not None
-
-    broker.restart()
-    index.enqueue("a")
-    broker.move_time(31)
-    broker.work(timeout=0)
-    assert ran == ["a"]
-
-
 def test_a_job_is_not_merged_into_one_that_is_due_later(broker, define, ran):
     index = define(unique=True)
     later = index.using(delay=3600).enqueue("a")
@@ -236,34 +222,6 @@ def test_a_job_that_has_not_started_in_time_is_dropped_and_its_record_says_so(br
         late.result()
     assert {job.uuid for job in broker.search_jobs(state="expired")} == {late.uuid, by_date.uuid}
     assert broker.list_tasks()[0].expired == 2
-
-
-def test_a_merged_call_does_not_expire_with_the_earlier_one(broker, define, ran):
-    index = define(unique=True)
-    jobs = [index.using(expires=10).enqueue(shelf) for shelf in "ab"]
-    index.enqueue("a")
-    assert index.using(expires=30).enqueue("b").status().uuid == jobs[1].uuid
-    broker.restart()
-    broker.move_time(20)
-    assert [job.status().state for job in jobs] == ["ready", "ready"]
-
-    broker.move_time(20)
-    broker.work(timeout=0)
-    assert (ran, jobs[1].status().state) == (["a"], "expired")
-
-
-def test_a_job_that_has_started_in_time_keeps_its_retries(broker):
-    @broker.task(expires=60, backoff=120)
-    def flaky() -> int:
-        if logmq.current_job().attempt == 1:
-            raise OSError
-        return 1
-
-    job = flaky.enqueue()
-    broker.work(timeout=0)
-    broker.move_time(121)
-    broker.work(timeout=0)
-    assert job.result(0) == 1
 
 
 def test_a_long_expired_backlog_hands_out_nothing(broker, define, ran):

@@ -1,0 +1,100 @@
+"""When the jobs of tasks start and expire, by the broker's clock, to within the latency of the network."""
+
+from __future__ import annotations
+
+import asyncio
+
+from tests.simulation.parties import current_party
+from tests.simulation.product.simulation import Simulation, on_one_broker
+
+import logmq
+
+ANSWER_S = 0.25
+"""Enough for the simulated latencies of a few requests."""
+
+
+class Application:
+    def __init__(self, simulation: Simulation, **options) -> None:
+        self.mq = simulation.client()
+        self.ran: list[str] = []
+        self.starts_s: list[float] = []
+
+        @self.mq.task(name="index", **options)
+        async def index(shelf: str) -> int:
+            self.ran.append(shelf)
+            self.starts_s.append(simulation.now_s)
+            return len(self.ran)
+
+        self.index = index
+
+
+async def states(*jobs) -> list[str]:
+    return [(await job.status()).state for job in jobs]
+
+
+@on_one_broker
+async def test_a_burst_becomes_one_later_run(simulation: Simulation) -> None:
+    """It starts when the first call is due, also if a restart comes between the calls."""
+    app = Application(simulation, unique=True)
+    index = app.index.using(delay=30)
+    began_s = simulation.now_s
+    jobs = [await index.enqueue("a") for _ in range(5)]
+    await simulation.work(app.mq, timeout=0)
+    assert (app.ran, await states(jobs[-1])) == ([], ["delayed"])
+    assert (await app.mq.queue("tasks", "tasks.queue.default").info()).next_due is not None
+
+    await simulation.hosts[0].restart(down_s=5)
+    await index.enqueue("a")
+    await simulation.work(app.mq, timeout=60)
+    assert app.ran == ["a"]
+    assert 30 <= app.starts_s[0] - began_s < 30 + ANSWER_S
+
+
+@on_one_broker
+async def test_a_merged_call_does_not_expire_with_the_earlier_one(simulation: Simulation) -> None:
+    app = Application(simulation, unique=True)
+    jobs = [await app.index.using(expires=10).enqueue(shelf) for shelf in "ab"]
+    await app.index.enqueue("a")
+    merged = await app.index.using(expires=30).enqueue("b")
+    expiry_s = simulation.now_s + 30
+    assert (await merged.status()).uuid == jobs[1].uuid
+
+    await simulation.hosts[0].restart()
+    await asyncio.sleep(expiry_s - ANSWER_S - simulation.now_s)
+    assert await states(*jobs) == ["ready", "ready"]
+
+    await asyncio.sleep(ANSWER_S)
+    await simulation.work(app.mq, timeout=0)
+    assert (app.ran, await states(jobs[1])) == (["a"], ["expired"])
+
+
+@on_one_broker
+async def test_a_job_that_has_started_in_time_keeps_its_retries(simulation: Simulation) -> None:
+    mq, starts_s = simulation.client(), []
+
+    @mq.task(expires=60, backoff=120)
+    async def flaky() -> int:
+        starts_s.append(simulation.now_s)
+        if logmq.current_job().attempt == 1:
+            raise OSError
+        return 1
+
+    job = await flaky.enqueue()
+    await simulation.work(mq, timeout=121)
+    assert await job.result(0) == 1
+    assert 0.75 * 120 <= starts_s[1] - starts_s[0] < 120 + ANSWER_S
+
+
+@on_one_broker
+async def test_a_job_from_a_producer_whose_clock_is_behind_gets_its_whole_time(simulation: Simulation) -> None:
+    current_party().wrong_by_s = -120
+    app = Application(simulation, expires=100)
+    expiry_s = simulation.now_s + 100
+    jobs = [await app.index.enqueue("a"), *await app.mq.enqueue_many([app.index.bind("b")])]
+    await simulation.hosts[0].restart()
+    await asyncio.sleep(expiry_s - ANSWER_S - simulation.now_s)
+    assert await states(*jobs) == ["ready", "ready"]
+
+    await asyncio.sleep(2 * ANSWER_S)
+    await simulation.work(app.mq, timeout=0)
+    assert await states(*jobs) == ["expired", "expired"]

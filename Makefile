@@ -42,7 +42,8 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-EXTRA_TARGETS := test-alone test-slow test-previous test-lowest test-newest
+MODEL := tests/simulation/product/jobs
+EXTRA_TARGETS := test-alone test-slow test-model test-previous test-lowest test-newest
 .PHONY: $(EXTRA_TARGETS)
 test-extra: $(VENV)/.installed-dev ## The rest of CI: slow tests, optional programs, the docs, other versions
 	@$(MAKE) --no-print-directory --keep-going --jobs=1 docs $(EXTRA_TARGETS)
@@ -51,7 +52,10 @@ test-extra: $(VENV)/.installed-dev ## The rest of CI: slow tests, optional progr
 test-alone: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS)
 test-slow: $(VENV)/.installed-dev
-	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra $(PYTEST_ARGS)
+	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra --ignore=$(MODEL) $(PYTEST_ARGS)
+# The seeds are all in one file, so they are spread one by one. They never wait, and so need only one process for each core.
+test-model: $(VENV)/.installed-dev
+	$(PYTEST) $(WATCHDOG) -n auto --dist worksteal -m "not long" --part=extra $(MODEL) $(PYTEST_ARGS)
 test-previous: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.previous_release $(if $(RELEASE),--commit $(RELEASE))
 test-lowest: $(VENV)/.installed-dev
@@ -60,11 +64,12 @@ test-newest: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.versions newest $(if $(NEWEST_PYTHON),--python "$(NEWEST_PYTHON)")
 
 # The parts of the long run. A test belongs to the part that names the path nearest to it, so `other` gets whatever is left.
-LONG_PARTS := storage recovery simulated-cluster simulated-broker fuzz properties kill faults cluster kafka other
+LONG_PARTS := storage recovery simulated-cluster simulated-broker model fuzz properties kill faults cluster kafka other
 LONG_storage := tests/simulation
 LONG_recovery := $(addprefix tests/simulation/,test_bit_rot.py test_mixed_files.py test_life_after_restore.py backup)
 LONG_simulated-cluster := tests/simulation/cluster
 LONG_simulated-broker := tests/simulation/interleaving tests/simulation/queues
+LONG_model := $(MODEL)
 LONG_fuzz := tests/fuzz
 LONG_properties := tests/unit
 LONG_kill := tests/faults/test_kill.py

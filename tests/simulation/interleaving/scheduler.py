@@ -20,6 +20,7 @@ from tests.simulation.parties import PartyClock, PartyLoop
 
 from logmq import sources
 from logmq.api.jobs.workers import Workers
+from logmq.storage.local.checkpointer import Checkpointer, CheckpointPlan
 from logmq.storage.local.committer import Committer
 
 DELAY_MAX_S = 0.004
@@ -87,6 +88,19 @@ class _LoopCommitter(Committer):
         await super().close()
 
 
+class _LoopCheckpointer(Checkpointer):
+    """Whoever would wait for the thread that writes a checkpoint writes it instead."""
+
+    def write(self, plan: CheckpointPlan) -> None:
+        if not plan.written.is_set():
+            super().write(plan)
+
+    def finish_running(self) -> None:
+        if self._running is not None:
+            self.write(self._running)
+        super().finish_running()
+
+
 class _NoThreads(Executor):
     """An executor that does its work at once."""
 
@@ -107,6 +121,7 @@ def _keep_locks_on_the_loop(workers: Workers, worker: Any, lock_s: float) -> Non
 def _without_threads() -> Iterator[None]:
     with (
         patch("logmq.storage.local.store.Committer", _LoopCommitter),
+        patch("logmq.storage.local.recovery.recovery.Checkpointer", _LoopCheckpointer),
         patch("logmq.storage.local.store.ThreadPool", _NoThreads),
         patch.object(Workers, "_keep_on_thread", _keep_locks_on_the_loop),
     ):

@@ -8,15 +8,15 @@ from itertools import count
 from typing import NamedTuple
 
 from tests.simulation.parties import Party, current_party
-from tests.simulation.product.jobs.history import Answer, History, Job, Period, Run
+from tests.simulation.product.jobs.history import History, Job, Period, Run
 from tests.simulation.product.jobs.program import DAY_S, TASKS, Call, Program
 from tests.simulation.product.simulation import Simulation
 
 import logmq
 
 GROUP = "tasks"
-_PATIENCE_S = 50 * DAY_S
-"""So that no call ends with an unknown outcome."""
+_PATIENCE_S = 1_000_000
+"""The longest timeout of a client, so that calls outlast every fault."""
 
 
 def topic_of(queue: str) -> str:
@@ -156,7 +156,7 @@ class Application:
             outcome = behaviour
         except logmq.LogMQError as error:
             outcome = "raise"
-            run.lacks_parents = True
+            run.lacks_parents = not isinstance(error, logmq.TimedOut)
             history.note(f"{job} cannot read its parents: {error}", job)
             raise
         finally:

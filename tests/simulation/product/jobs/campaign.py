@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 from tests.simulation.parties import current_party
 from tests.simulation.product.jobs import model
-from tests.simulation.product.jobs.application import GROUP, Application, topic_of
+from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.events import Events
 from tests.simulation.product.jobs.faults import Faults
 from tests.simulation.product.jobs.history import History, Job, Period
@@ -83,7 +83,12 @@ def run_seed(seed: int) -> Outcome:
     with TemporaryDirectory() as directory, limits.in_force(), _noting_tracebacks(history):
         try:
             simulate(
-                main, random, Path(directory), broker_count=settings.broker_count, config=_CONFIG, skew_s=settings.skew_s
+                main,
+                random,
+                Path(directory),
+                broker_count=settings.broker_count,
+                config=_CONFIG,
+                skew_s=settings.skew_s,
             )
         except Exception:
             history.errors.append(traceback.format_exc())

@@ -12,6 +12,8 @@ from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.history import Delivery, Event, History
 from tests.simulation.product.simulation import Simulation
 
+import logmq
+
 READERS = ("subscription", "long poll", "HTTP worker")
 _TOPIC = "events"
 _QUEUE = f"/groups/hooks/queues/{_TOPIC}"
@@ -63,9 +65,10 @@ class Events:
             self._simulation.network.kill(party)
 
     async def _subscribe(self, mq: Any, session: int) -> None:
-        async with mq, mq.topic(_TOPIC).subscribe("readers") as records:
-            async for record in records:
-                self._note("subscription", session, {"partition": record.partition, "offset": record.offset}, None)
+        with suppress(logmq.TimedOut):  # weeks have passed during a request
+            async with mq, mq.topic(_TOPIC).subscribe("readers") as records:
+                async for record in records:
+                    self._note("subscription", session, {"partition": record.partition, "offset": record.offset}, None)
 
     async def _poll(self, partition: int) -> None:
         offset = 0

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.simulation.product.jobs.facts import Facts
-from tests.simulation.product.jobs.history import History
+from tests.simulation.product.jobs.history import History, Job
 from tests.simulation.product.jobs.model import Violation
 
 _FOLLOWING_WAYS = ("status", "status by uuid", "result", "parents")
@@ -33,6 +33,14 @@ def known(*rules: str, seed: int) -> Callable[[Callable[[Facts, Violation], bool
 def known_fault_of(violation: Violation, history: History) -> KnownFault | None:
     facts = Facts(history)
     return next((one for one in KNOWN_FAULTS if violation.rule in one.rules and one.explains(facts, violation)), None)
+
+
+def _with_ancestors(facts: Facts, job: Job) -> list[Job]:
+    """A job that fails wrongly takes the jobs after it along."""
+    found = list(facts.stand_ins(job))
+    for one in found:
+        found += [other for parent in one.parents for other in facts.stand_ins(parent) if other not in found]
+    return found
 
 
 @known("a_merged_call_keeps_its_parents", seed=1)
@@ -59,3 +67,12 @@ def duplicate_of_another_task(facts: Facts, violation: Violation) -> bool:
 def search_misses_a_job_that_has_just_ended(facts: Facts, violation: Violation) -> bool:
     """A search sees an ended job only once its record has been moved, and waits just 0.3 s for that."""
     return violation.answer.way == "search" and violation.answer.asked_s < facts.history.idle_s
+
+
+@known("every_end_has_its_cause", seed=13)
+def purged_job_keeps_an_earlier_failure(facts: Facts, violation: Violation) -> bool:
+    """A job that was retried, and then purged without a record, is reported with the failure before its retry."""
+    jobs = _with_ancestors(facts, violation.jobs[0])
+    return violation.answer.state == "failed" and any(
+        one.operations_of("retry") and one.operations_of("purge") for one in jobs
+    )

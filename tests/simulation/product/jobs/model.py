@@ -341,9 +341,9 @@ def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
             continue
         busy = {run.worker for run in facts.runs if run.started_s <= end_s and start_s <= run.ended_s}
         for worker in history.workers:
-            if worker.kind == job.call.queue and worker.began_s < start_s and worker.subject not in busy:
-                if worker.ended_s > end_s:
-                    yield f"{job} was ready for {_PROMPT_S} s while {worker.subject} was idle", [job]
+            is_serving = worker.kind == job.call.queue and worker.began_s < start_s and end_s < worker.ended_s
+            if is_serving and worker.subject not in busy:
+                yield f"{job} was ready for {_PROMPT_S} s while {worker.subject} was idle", [job]
 
 
 @rule
@@ -366,7 +366,11 @@ def every_end_has_its_cause(facts: Facts) -> Findings:
     for job in facts.jobs:
         for answer in job.answers:
             if answer.state in ENDS and answer.answered_s < facts.earliest_s(job, answer.state, answer.asked_s):
-                yield f"{answer.way} says that {job} is {answer.state} ({answer.remark}), without a cause", [job], answer
+                yield (
+                    f"{answer.way} says that {job} is {answer.state} ({answer.remark}), without a cause",
+                    [job],
+                    answer,
+                )
 
 
 @rule
@@ -396,7 +400,11 @@ def answers_agree(facts: Facts) -> Findings:
                 continue
             has_other_result = None not in (first.run, later.run) and first.run is not later.run
             if later.state != first.state or has_other_result:
-                yield f"{first.way} has said that {job} is {first.state}, and then {later.way}: {later.state}", [job], later
+                yield (
+                    f"{first.way} has said that {job} is {first.state}, and then {later.way}: {later.state}",
+                    [job],
+                    later,
+                )
                 break
 
 
@@ -454,4 +462,7 @@ def a_long_poll_is_woken(facts: Facts) -> Findings:
     for one in facts.history.deliveries:
         start_s = max(one.asked_s or inf, confirmed_s.get((one.partition, one.offset), inf))
         if one.received_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
-            yield f"the {one.reader} has got event {one.partition}-{one.offset} {one.received_s - start_s:.1f} s late", []
+            yield (
+                f"the {one.reader} has got event {one.partition}-{one.offset} {one.received_s - start_s:.1f} s late",
+                [],
+            )

@@ -12,6 +12,8 @@ from tests.simulation.product.jobs.program import TASKS, Step
 
 import logmq
 
+_UNKNOWN_OUTCOMES = (logmq.OutcomeUnknown, logmq.TimedOut)
+
 
 class Operator:
     def __init__(self, process: Process, history: History, random: Random) -> None:
@@ -94,6 +96,11 @@ class Operator:
         except (logmq.JobFinished, logmq.WrongJobState, logmq.UnknownJob) as refusal:
             history.note(f"the operator cannot {kind} {job}: {refusal}", job)
             return
+        except _UNKNOWN_OUTCOMES:
+            history.note(f"the operator does not learn whether it could {kind} {job}", job)
+            job.operations.append(Operation(kind, began_s, history.now_s(), is_certain=False))
+            return
+
         if has_changed:
             job.operations.append(Operation(kind, began_s, history.now_s(), is_certain=True))
         if has_changed and kind == "cancel":
@@ -103,7 +110,10 @@ class Operator:
     async def _change_many(self, kind: str, what: str, change: Awaitable[int], **shared: str) -> None:
         """It may have changed any job whose call has the `shared` values."""
         history, began_s = self._history, self._history.now_s()
-        count = await change
+        try:
+            count = await change
+        except _UNKNOWN_OUTCOMES:
+            count = "an unknown number of"
         history.note(f"the operator asked at {began_s % 86_400:.3f} to {kind} {what}: {count} jobs")
         for job in _having(history.jobs, shared) if count else ():
             job.operations.append(Operation(kind, began_s, history.now_s(), is_certain=False))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import aclosing
 from collections.abc import Callable
+from contextlib import aclosing
 from typing import Any, NamedTuple
 
 import pytest

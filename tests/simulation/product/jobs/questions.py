@@ -46,8 +46,8 @@ class Questions:
         await self._ask(self._simulation.random.choice([self._by_result, self._by_long_poll])(job))
 
     async def _ask(self, question: Any) -> None:
-        """A request of our own over HTTP is not repeated, so a fault may leave it without an answer."""
-        with suppress(ConnectionError):
+        """It may get no answer: a plain HTTP request is not repeated, and weeks can pass during any other."""
+        with suppress(ConnectionError, logmq.TimedOut):
             await self._process.party.start(question)
 
     def _handle(self, job: Job) -> logmq.AsyncTaskJob:
@@ -115,7 +115,9 @@ class Questions:
             if not records or records[-1].outcome == "retried":
                 self._history.answer(job, "history", asked_s, "unrecorded")
             elif records[-1].outcome != "failed" or not job.operations_of("retry", "hurry"):
-                self._history.answer(job, "history", asked_s, records[-1].outcome, original_uuid=records[-1].duplicate_of)
+                self._history.answer(
+                    job, "history", asked_s, records[-1].outcome, original_uuid=records[-1].duplicate_of
+                )
 
     async def _by_search(self) -> None:
         asked_s = self._history.now_s()

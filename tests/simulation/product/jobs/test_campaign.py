@@ -31,7 +31,8 @@ def check(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(_QUICK_COUNT), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT))]
+    "seed",
+    [*range(_QUICK_COUNT), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT))],
 )
 def test_the_product_follows_the_model(seed: int) -> None:
     check(seed)
@@ -76,5 +77,7 @@ def test_a_seed_gives_the_same_run_in_another_process(seed: int) -> None:
     """That process has other addresses and other hashes of strings, and has run nothing before."""
     environment = {**os.environ, "PYTHONHASHSEED": "random"}
     root = Path(__file__).parents[4]
-    printed = subprocess.check_output([sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=root, env=environment, text=True)
+    printed = subprocess.check_output(
+        [sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=root, env=environment, text=True
+    )
     assert run_seed(seed).history.whole_story() == printed

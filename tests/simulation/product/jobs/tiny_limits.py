@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib import import_module
+from pkgutil import iter_modules
 from random import Random
 from unittest.mock import patch
 from zlib import crc32
+
+from logmq.broker import queues
 
 PARENT_WAIT_S = 30
 """Instead of ten minutes, for a parent that is in no queue."""
@@ -22,12 +25,12 @@ _LIMITS = {
     "api.jobs.state": {"ACKS_MAX": [1, 2]},
     "broker.queues.admin": {"_LISTED_PER_STEP": [1], "JOBS_CANCELLED_WITH_RECORDS_MAX": [1], "READ_SIZE": [1]},
     "broker.queues.backlog": {"READ_SIZE": [1]},
-    "broker.queues.conditions": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1], "JOBS_PER_TURN": [1]},
+    "broker.queues.conditions": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
     "broker.queues.coordinator": {"_LOADED_PER_TURN": [1]},
     "broker.queues.dead_letters": {"DEAD_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
     "broker.queues.dedup_ids": {"_OLDEST_COUNT": [1]},
     "broker.queues.dependencies": {"_STEP_COUNT": [1, 2]},
-    "broker.queues.gate": {"_STEP_COUNT": [1, 2]},
+    "broker.queues.gate": {"_STEP_COUNT": [1, 2], "JOBS_PER_TURN": [1]},
     "broker.queues.holds": {"_QUEUES_PER_TURN": [1]},
     "broker.queues.index_tables": {"JOB_INDEX_CACHE_SIZE": [0]},
     "broker.queues.intake": {"_IDS_AT_ONCE": [1]},
@@ -54,7 +57,12 @@ _LIMITS = {
         "_READS_PER_TURN": [1],
         "_READ_SIZE_MIN": [1],
     },
-    "broker.queues.results": {"_BATCH_COUNT": [1], "_MOVE_COUNT": [1, 3], "_LETTERS_AT_ONCE": [1], "_HOLD_STEP_MAX_MS": [1]},
+    "broker.queues.results": {
+        "_BATCH_COUNT": [1],
+        "_MOVE_COUNT": [1, 3],
+        "_LETTERS_AT_ONCE": [1],
+        "_HOLD_STEP_MAX_MS": [1],
+    },
     "broker.queues.scanning": {"_INLINE_COUNT_MAX": [1], "_STEP_COUNT": [2], "_RUN_COUNT": [1, 2]},
     "broker.queues.search": {"_DESCRIBED_PER_TURN": [1], "JOB_SEARCH_EXAMINED_MAX": [5]},
     "broker.queues.search_logs": {"_BLOCK_COUNT_MIN": [1], "_BLOCK_COUNT_MAX": [2], "_INDEX_PRECISION_COUNT": [1]},
@@ -77,6 +85,8 @@ class TinyLimits:
 
     @contextmanager
     def in_force(self) -> Iterator[None]:
+        for module in iter_modules(queues.__path__, f"{queues.__name__}."):
+            import_module(module.name)  # one that was first imported within the block would keep the values
         with ExitStack() as patches:
             patches.enter_context(patch("logmq.broker.queues.dependencies.JOB_PARENT_WAIT_MS", 1000 * PARENT_WAIT_S))
             for (module, name), value in self.values.items():

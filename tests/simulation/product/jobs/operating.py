@@ -44,7 +44,7 @@ class Operator:
             await asyncio.sleep(pause_s)
 
     async def _retry_task(self, _seconds: float) -> None:
-        task = self._random.choice(TASKS)
+        task = self._choose_task()
         await self._change_many("retry", f"the task {task}", self._mq.retry_jobs(task), task=task)
 
     async def _hurry(self, _seconds: float) -> None:
@@ -60,7 +60,7 @@ class Operator:
             await self._change("cancel", job, task.job(job.uuid).cancel() if by_task else queue.cancel(job.uuid))
 
     async def _cancel_task(self, _seconds: float) -> None:
-        task = self._random.choice(TASKS)
+        task = self._choose_task()
         states = self._random.sample(["ready", "delayed", "waiting", "running", "failed"], 2)
         await self._change_many("cancel", f"{states} of {task}", self._mq.cancel_jobs(task, *states), task=task)
 
@@ -81,6 +81,9 @@ class Operator:
         still.ended_s = history.now_s()
         await self._queue(queue).resume()
         pause.ended_s = history.now_s()
+
+    def _choose_task(self) -> str:
+        return self._random.choice([job.call.task for job in self._history.jobs] or TASKS)
 
     def _queue(self, name: str) -> logmq.AsyncQueue:
         return self._mq.queue(GROUP, topic_of(name))

@@ -13,14 +13,34 @@ from typing import NamedTuple
 DAY_S = 86_400
 TASKS = ("load", "store")
 
-_OPTIONS = ("delay", "priority", "parents", "unique", "exclusive", "key order", "expiry", "deduplication")
+_OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
-_OPERATIONS = ("retry", "retry task", "hurry", "cancel", "cancel task", "purge", "pause")
+_OPERATIONS = ("retry", "retry", "retry", "retry task", "hurry", "cancel", "cancel task", "purge", "pause")
 _BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers")
 _CLUSTER_FAULTS = ("refuse writes", "refuse writes", "slow store", "cut off broker")
 _WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker")
-_SURROUNDINGS = ("limits", "prefetch", "backlog", "short retention", "weeks", "wrong clocks", "slow storage", "events")
+_SURROUNDINGS = (
+    "limits",
+    "prefetch",
+    "backlog",
+    "backlog",
+    "short retention",
+    "weeks",
+    "wrong clocks",
+    "slow storage",
+    "events",
+)
 _QUESTIONS = ("questions", "waiters", "read parents", "alerts")
+_FEATURE_COUNTS = {
+    _OPTIONS: (1, 2, 2, 3, 8),
+    _BEHAVIOURS: (0, 1, 1, 2, 4),
+    _OPERATIONS: (0, 1, 1, 2, 6),
+    _BROKER_FAULTS: (0, 1, 1, 1, 3),
+    _WORKER_FAULTS: (0, 0, 0, 1, 3),
+    _SURROUNDINGS: (0, 1, 2, 3, 7),
+    _QUESTIONS: (0, 1, 2, 4),
+}
+"""How many features of each kind a seed may draw. One that is listed twice is twice as likely."""
 
 
 @dataclass(frozen=True)
@@ -100,15 +120,15 @@ class Program:
 
 def generate(random: Random, broker_count: int) -> Program:
     features = []
-    for kind in (_OPTIONS, _BEHAVIOURS, _OPERATIONS, _BROKER_FAULTS + _WORKER_FAULTS, _SURROUNDINGS, _QUESTIONS):
-        share = random.choice([0.15, 0.35, 0.6])
-        features += [feature for feature in kind if random.random() < share]
+    for kind, counts in _FEATURE_COUNTS.items():
+        features += random.choices(kind, k=random.choice(counts))
+    features = list(dict.fromkeys(features))
     if broker_count > 1:  # such seeds are dear, so each has a fault that only a cluster can have
         features.append(random.choice(_CLUSTER_FAULTS))
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
     generator = _Generator(random, features, broker_count)
-    phases = [generator.phase(faults) for _ in range(random.choice([1, 1, 2, 2]))]
+    phases = [generator.phase(faults) for _ in range(random.choice([1, 2, 2]))]
     return Program(features, generator.settings, phases)
 
 
@@ -117,10 +137,12 @@ class _Generator:
         self._random = random
         self._features = features
         self._call_count = 0
-        self._option_share = random.choice([0.3, 0.5, 0.8])
+        self._option_share = random.choice([0.4, 0.6, 0.9])
+        self._tasks = TASKS[: random.choice([1, 2])]
+        self._key_count = random.choice([1, 2])
         self.settings = Settings(
             broker_count=broker_count,
-            queues=("red", "green", "blue")[: random.choice([1, 2, 2, 3])],
+            queues=("red", "green", "blue")[: random.choice([1, 1, 2, 2, 3])],
             partition_count=random.choice([1, 1, 2, 4]),
             lock_s=random.choice([3, 6]),
             key_order="key order" in features,
@@ -148,16 +170,18 @@ class _Generator:
 
     def phase(self, faults: tuple[str, ...]) -> Phase:
         random = self._random
-        length_s = random.choice([3, 10, 20])
+        length_s = random.choice([3, 8, 15])
         application = []
         for pause_s in self._pauses(random.randint(4, 10), length_s):
-            calls = tuple(self._call() for _ in range(random.choice([1, 1, 1, 2, 4])))
-            application.append(Step(pause_s, "enqueue", calls=calls))
+            calls = tuple(self._call() for _ in range(random.choice([1, 1, 1, 2, 3])))
+            races_with_an_end = application and random.random() < 0.3
+            until_end_s = application[-1].calls[-1].duration_s + random.uniform(-0.02, 0.01) if races_with_an_end else 0
+            application.append(Step(max(0, until_end_s) if races_with_an_end else pause_s, "enqueue", calls=calls))
 
         return Phase(
             application,
             self._steps(_OPERATIONS, random.randint(1, 4), length_s + 3),
-            self._steps(faults, random.randint(0 if self.settings.broker_count == 1 else 1, 3), length_s + 3),
+            self._steps(faults, random.randint(1, 3), 0.7 * length_s),
             workers_start_s=self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
             skipped_s=self._choose("weeks", [0, 2 * DAY_S, 20 * DAY_S]) or 0,
         )
@@ -170,7 +194,7 @@ class _Generator:
     def _steps(self, actions: tuple[str, ...], count: int, length_s: float) -> list[Step]:
         if not (chosen := [action for action in actions if action in self._features]):
             return []
-        durations_s = [0.5, 2, self.settings.lock_s + 2, 3 * self.settings.lock_s]
+        durations_s = [0.5, 0.5, 2, self.settings.lock_s + 2, 3 * self.settings.lock_s]
         pauses_s = self._pauses(count, length_s)
         return [Step(pause_s, self._random.choice(chosen), self._random.choice(durations_s)) for pause_s in pauses_s]
 
@@ -179,14 +203,14 @@ class _Generator:
         number = self._call_count
         self._call_count += 1
 
-        recent = range(max(0, number - 6), number)
-        parent_count = min(self._sometimes("parents", [1, 1, 2, 3]) or 0, len(recent))
-        unique = self._sometimes("unique", ["u1", "u1", "u2"])
+        recent = range(max(0, number - 4), number)
+        parent_count = min(self._sometimes("parents", [1, 2, 2, 3]) or 0, len(recent))
+        unique = self._sometimes("unique", ["u1", "u2"][: self._key_count])
         dedup_id = self._sometimes("deduplication", [None, "d1", "d2"])
         delays_s = [0.3, 2, 7, 3 * DAY_S] if "weeks" in self._features else [0.3, 2, 7]
         return Call(
             number,
-            task=random.choice([TASKS[0], *TASKS]),
+            task=random.choice(self._tasks),
             queue=random.choice(self.settings.queues),
             duration_s=random.choice([0, 0, 0.01, 0.3, 1, self.settings.time_limit_s - 1]),
             script=self._script(),
@@ -195,8 +219,8 @@ class _Generator:
             parents=tuple(sorted(random.sample(recent, parent_count))),
             even_if_failed=parent_count > 0 and random.random() < 0.2,
             unique=unique,
-            exclusive=self._sometimes("exclusive", ["x1", "x1", "x2"]),
-            key=self._sometimes("key order", ["k1", "k1", "k2"]),
+            exclusive=self._sometimes("exclusive", ["x1", "x2"][: self._key_count]),
+            key=self._sometimes("key order", ["k1", "k2"][: self._key_count]),
             expires_s=self._sometimes("expiry", [1, 5, 60]),
             dedup_id=dedup_id,
         )

@@ -32,6 +32,11 @@ def random_bytes(size: int) -> bytes:
     return _draw_bytes(size)
 
 
+def random_below(end: int) -> int:
+    """A number in `[0, end)` that differs between processes even if they were forked in C, as by uWSGI."""
+    return int.from_bytes(_draw_bytes(8)) % end
+
+
 def uuid4() -> UUID:
     """A random UUID."""
     return UUID(bytes=_draw_bytes(16), version=4)

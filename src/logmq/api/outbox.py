@@ -36,7 +36,7 @@ from logmq.clock import monotonic
 from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.records.job_headers import DEDUP_ID, has_conditions
-from logmq.sources import RANDOM
+from logmq.sources import random_below
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
@@ -276,7 +276,7 @@ class Relay(ABC):
             return False
 
         ids = list(claims)
-        until_ms = now_ms + OUTBOX_CLAIM_MS - RANDOM.randrange(_CLAIM_SPREAD_MS)
+        until_ms = now_ms + OUTBOX_CLAIM_MS - random_below(_CLAIM_SPREAD_MS)
         claimed_count = self._execute(self._table.claim, ids, max(claims.values()), now_ms, until_ms)
         if claimed_count < len(ids):
             if claimed_count:  # another relay has got the others, whose jobs may have to go first

@@ -13,7 +13,7 @@ from logmq.client.tls import TlsFileUnusable
 from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.log_relay import logger
 from logmq.pacing import Backoff
-from logmq.sources import RANDOM
+from logmq.sources import random_below
 
 T = TypeVar("T")
 
@@ -27,11 +27,12 @@ ATTEMPT_MIN_S = 0.5
 """How long a request may wait for its answer even if the deadline passes meanwhile."""
 _QUIET_S = 2.0
 """Failures that end sooner, as with most restarts and leader changes, are not logged."""
+_JITTER_STEPS = 1_000_000
 
 
 def jittered(seconds: float, spread: float = 0.25) -> float:
     """An interval that is shorter by up to this fraction, so that clients that started together do not stay in step."""
-    return seconds * (1 - spread * RANDOM.random())
+    return seconds * (1 - spread * random_below(_JITTER_STEPS) / _JITTER_STEPS)
 
 
 def is_transient(error: BaseException) -> bool:

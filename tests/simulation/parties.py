@@ -82,12 +82,12 @@ class PartyLoop(VirtualLoop):
         self.parties: list[Party] = []
 
     def call_soon(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> asyncio.Handle:
-        if (party := _party_of(context)) is None:
+        if (party := party_of(context)) is None:
             return super().call_soon(callback, *arguments, context=context)
         return super().call_soon(party.run, callback, arguments, context, context=context)
 
     def call_at(self, when: float, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> Any:
-        if (party := _party_of(context)) is None:
+        if (party := party_of(context)) is None:
             return super().call_at(when, callback, *arguments, context=context)
         return super().call_at(when, party.run, callback, arguments, context, context=context)
 
@@ -97,7 +97,7 @@ class PartyLoop(VirtualLoop):
             party.release()
 
 
-def _party_of(context: Context | None) -> Party | None:
+def party_of(context: Context | None) -> Party | None:
     return _current.get(None) if context is None else context.get(_current)
 
 

@@ -192,10 +192,11 @@ def test_a_failed_installation_of_the_tools_leaves_no_stamp(checkout: Checkout) 
 
 def test_test_extra_runs_all_its_parts_even_if_one_fails(checkout: Checkout) -> None:
     assert checkout.make("test-extra", variables={"FAIL": "mkdocs"}).returncode != 0
-    docs, alone, slow, previous, lowest, newest = checkout.calls()[4:]
+    docs, alone, slow, model, previous, lowest, newest = checkout.calls()[4:]
     assert docs == "mkdocs build"
     assert alone.endswith("-m not long and alone")
-    assert slow.endswith("-m not long and not alone --part=extra")
+    assert slow.endswith("-m not long and not alone --part=extra --ignore=tests/simulation/product/jobs")
+    assert model.endswith("-m not long --part=extra tests/simulation/product/jobs")
     assert [call.split(".")[-1] for call in (previous, lowest, newest)] == [
         "previous_release",
         "versions lowest",

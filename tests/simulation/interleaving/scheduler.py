@@ -16,7 +16,7 @@ from typing import Any
 from unittest.mock import patch
 from weakref import WeakSet
 
-from tests.simulation.parties import PartyClock, PartyLoop
+from tests.simulation.parties import PartyClock, PartyLoop, party_of
 
 from logmq import sources
 from logmq.api.jobs.workers import Workers
@@ -34,12 +34,17 @@ class ShufflingLoop(PartyLoop):
         self.random = random
         self.disk_delay_s = 0.0
         """How much longer each commit of the local engine takes."""
+        self.busy_s = 0.0
+        """A broker's task that yields to other work waits for up to this long."""
         self._delay_probability = random.choice([0.05, 0.2, 0.5])
         self._started: WeakSet[asyncio.Task[Any]] = WeakSet()
 
     def call_soon(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> asyncio.Handle:
         task = getattr(callback, "__self__", None)
         if isinstance(task, asyncio.Task):
+            is_yielding = self.busy_s and not arguments and task in self._started
+            if is_yielding and (party := party_of(context)) and party.name.startswith("broker"):
+                return self.call_later(self.random.random() * self.busy_s, callback, context=context)
             if task in self._started and self.random.random() < self._delay_probability:
                 return self.call_later(self.delay_s(), callback, *arguments, context=context)
             self._started.add(task)

@@ -27,17 +27,19 @@ import pytest
 from tests.simulation.disk import PowerCut
 from tests.simulation.interleaving import scheduler
 from tests.simulation.network import Network
-from tests.simulation.parties import Party
+from tests.simulation.parties import Party, current_party
 from tests.simulation.product.brokers import PORT, Host, Services, cluster, single_broker
 from tests.simulation.product.repeatability import repeatable
 
 import logmq
+from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.worker import plan_work
 from logmq.api.work.tasks import TaskExecutor
 from logmq.config import Config
-from logmq.sources import RANDOM
+from logmq.sources import RANDOM, on_this_thread
 
-_TIME_MAX_S = 100 * 86_400
+_TIME_MAX_S = 90 * 86_400
+"""Later, the loop's time would be a float that is too coarse for its timers."""
 
 
 class Response(NamedTuple):
@@ -63,11 +65,17 @@ class Simulation:
 
     def skip(self, seconds: float) -> None:
         """Let time pass in which nothing runs, as if all machines were suspended. Use it for days and weeks."""
+        if self.now_s + seconds > _TIME_MAX_S:
+            raise ValueError(f"a simulation lasts at most {_TIME_MAX_S // 86_400} days")
         self._loop.skip(seconds)
 
     def slow_down_storage(self, seconds: float) -> None:
         """From now on, each commit on a disk and each request to the object store takes this much longer."""
         self._loop.disk_delay_s = self.services.faults.store_delay_s = seconds
+
+    def keep_brokers_busy(self, seconds: float) -> None:
+        """From now on, work that a broker does in steps waits for up to this long between them."""
+        self._loop.busy_s = seconds
 
     def party(self, name: str, wrong_by_s: float = 0) -> Party:
         return Party(name, wrong_by_s=wrong_by_s, uptime_s=self.random.uniform(0, 1000))
@@ -80,7 +88,7 @@ class Simulation:
 
     async def work(self, mq: logmq.AsyncClient, queues: Iterable[str] | None = None, **options: Any) -> None:
         """`mq.work`, with its dispatcher on this event loop, and without the threads for schedules and outboxes."""
-        work = plan_work(mq._tasks, None, None, queues, options)
+        work = plan_work(mq._tasks, None, None, queues, {"name": current_party().name, **options})
         for topic in work.options.plan.topics:
             await mq._tasks.prepare_async(mq._session(), topic)
 
@@ -147,9 +155,16 @@ def simulate(
 
     RANDOM.seed(random.random())
     deaf_workers = patch("logmq.api.work.tasks.listening_for_signals", nullcontext)  # Ctrl-C is for the test
-    with services.in_use(), repeatable(), deaf_workers:
+    no_threads = patch.object(
+        SessionThread, "__init__", on_this_thread(_refuse_thread, otherwise=SessionThread.__init__)
+    )
+    with services.in_use(), repeatable(), deaf_workers, no_threads:
         scheduler.run(run(), random, expected=PowerCut)
     assert services.world.violations == []
+
+
+def _refuse_thread(*_: object) -> None:
+    raise RuntimeError("a client's thread would leave the simulation; use AsyncClient, and simulation.work(mq)")
 
 
 def _on(*broker_counts: Any) -> Callable[..., Any]:

@@ -17,6 +17,8 @@ import logmq
 GROUP = "tasks"
 _PATIENCE_S = 1_000_000
 """The longest timeout of a client, so that calls outlast every fault."""
+_CANCELLATION_S = 0.05
+"""A worker gives an attempt up a few turns of its loop before the task is cancelled."""
 
 
 def topic_of(queue: str) -> str:
@@ -175,7 +177,8 @@ class Application:
     def _end(self, run: Run, outcome: str) -> None:
         if run.outcome == "running":
             run.outcome = outcome
-            run.ended_s = self._history.now_s()
+            early_s = _CANCELLATION_S if outcome == "interrupted" else 0
+            run.ended_s = max(run.started_s, self._history.now_s() - early_s)
             self._history.note(f"{run.job} ends on {run.worker}: {outcome}", run.job)
 
     async def _read_parents(self, run: Run, tasks: dict[str, logmq.AsyncTask]) -> None:

@@ -29,7 +29,7 @@ from tests.simulation.product.jobs import model
 from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.events import Events
 from tests.simulation.product.jobs.faults import Faults
-from tests.simulation.product.jobs.history import History, Job, Period
+from tests.simulation.product.jobs.history import History, Job
 from tests.simulation.product.jobs.operating import Operator
 from tests.simulation.product.jobs.program import Phase, Program, Step, generate
 from tests.simulation.product.jobs.questions import Questions
@@ -114,6 +114,8 @@ class _Run:
         await web.start(self._application.set_up())
         if "slow storage" in features:
             self._simulation.slow_down_storage(0.05)
+        if "busy broker" in features:
+            self._simulation.keep_brokers_busy(0.08)
         if "events" in features:
             self._background += await web.start(self._events.start())
         if "alerts" in features:
@@ -136,7 +138,8 @@ class _Run:
             if task.done():
                 task.result()
         for host in self._simulation.hosts:
-            self._history.faults += [Period("down", host.name, *times) for times in host.downtimes[1:]]
+            for began_s, ended_s in host.downtimes[1:]:
+                self._history.note_downtime(host.name, began_s, ended_s)
 
     def _alert(self, job: Job) -> None:
         self._alerts.append(self._operator.party.start(self._operator.react_to_failure(job)))
@@ -165,7 +168,7 @@ class _Run:
 
     async def _skip(self, seconds: float) -> None:
         await asyncio.sleep(self._simulation.random.uniform(0, 5))
-        with self._faults.during("a long time passes", f"{seconds / 86_400:.0f} days"):
+        with self._faults.during(f"{seconds / 86_400:.0f} days pass", "everyone"):
             self._simulation.skip(seconds)
         await asyncio.sleep(5)  # for retention
 
@@ -183,6 +186,7 @@ class _Run:
         await asyncio.sleep(2)  # for the last records to reach their topics
         history.idle_s = history.now_s()
         history.note("the faults have stopped, and nothing happens any more")
+        history.awaited = list(self._questions.awaited)
         await self._questions.ask_everything()
         if self._simulation.random.random() < 0.2:
             await self._faults.do(Step(0, "restart"))

@@ -9,12 +9,14 @@ from __future__ import annotations
 from functools import cache
 from math import inf
 
-from tests.simulation.product.jobs.history import History, Job, Run
+from tests.simulation.product.jobs.history import History, Job, Period, Run
 from tests.simulation.product.jobs.program import DAY_S
 
 ENDS = ("done", "failed", "cancelled", "expired")
 _RECOVERY_S = 12
 """For so long after a fault, besides the lock time, clients may still be reconnecting and jobs be backing off."""
+_RECONNECTION_S = 6
+_NOT_CLIENTS = ("broker", "the object store", "everyone")
 _DEAD_JOB_KEEPS_PARENTS_S = 14 * DAY_S
 
 
@@ -24,6 +26,7 @@ class Facts:
         self.settings = history.settings
         self.jobs = history.jobs
         self.runs = sorted((run for job in self.jobs for run in job.runs), key=lambda run: run.started_s)
+        self._faults_of_brokers = [fault for fault in history.faults if fault.subject.startswith(_NOT_CLIENTS)]
         self.stand_ins = cache(self._stand_ins)
         self.parent_lost_s = cache(self._parent_lost_s)
 
@@ -37,22 +40,20 @@ class Facts:
     def are_brokers_calm(self, start_s: float, end_s: float) -> bool:
         """The same for the faults of brokers and their storage. In a cluster, lanes move for a while after one."""
         start_s -= _RECOVERY_S if self.settings.broker_count > 1 else 0
-        faults = [fault for fault in self.history.faults if not fault.subject.startswith("worker")]
-        return not any(fault.overlaps(start_s, end_s) for fault in faults)
+        return not any(fault.overlaps(start_s, end_s) for fault in self._faults_of_brokers)
 
     def may_have_lost_lock(self, run: Run, by_s: float) -> bool:
         """A lock is lost only if a fault keeps its worker from renewing it, or the job from reaching the worker."""
-        for fault in self.history.faults:
-            could_wait_for_worker = self.settings.prefetch or fault.subject == run.worker or fault.kind == "cut off"
-            if fault.overlaps(run.started_s - (self.settings.lock_s if could_wait_for_worker else 0), by_s):
-                return True
-        return False
+        return self.was_held_up(run) or any(fault.overlaps(run.started_s, by_s) for fault in self._faults_for(run))
 
-    def was_held_up(self, run: Run, since_s: float = inf) -> bool:
-        """Whether a fault may have kept the job, or the news of its end at `since_s`, from the run's worker."""
-        start_s = min(run.started_s, since_s) - self.settings.lock_s
-        faults = [fault for fault in self.history.faults if fault.overlaps(start_s, run.started_s)]
+    def was_held_up(self, run: Run) -> bool:
+        """Whether a fault may have kept the job, or news about it, from its worker until just before the run."""
+        start_s = run.started_s - self.settings.lock_s - (_RECONNECTION_S if self.settings.prefetch else 0)
+        faults = [fault for fault in self._faults_for(run) if fault.overlaps(start_s, run.started_s)]
         return any(self.settings.prefetch or fault.subject == run.worker or fault.kind == "cut off" for fault in faults)
+
+    def _faults_for(self, run: Run) -> list[Period]:
+        return self._faults_of_brokers + [fault for fault in self.history.faults if fault.subject == run.worker]
 
     def was_worker_disturbed(self, start_s: float, end_s: float) -> bool:
         """Whether a worker may have held a job in this time that it never started."""
@@ -123,6 +124,9 @@ class Facts:
         if state == "cancelled":
             return [operation.began_s for operation in job.operations_of("cancel", "purge")]
         if state == "expired":
+            attempts = [run for run in job.runs if run.outcome in {"return", "raise"}]
+            if not job.operations and any(self.is_calm(run.started_s, run.ended_s + 1) for run in attempts):
+                return []  # it has started in time, and so keeps all its retries
             deadline_s = job.sent_s + job.call.delay_s + (job.call.expires_s or inf)
             return [deadline_s - self.settings.skew_s]
         return [run.ended_s for run in job.runs if run.ended_s >= since_s and self.is_final_failure(run)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from math import inf
@@ -132,6 +133,8 @@ class History:
     """Tracebacks in a broker's log, and errors that no call should raise."""
     idle_s: float = inf
     """When the faults had stopped, and the jobs had had all the time that they need."""
+    awaited: list[Job] = field(default_factory=list)
+    """The jobs for whose results someone was still waiting then."""
     is_closed: bool = False
     _lines: list[Line] = field(default_factory=list)
 
@@ -139,6 +142,12 @@ class History:
         """Add a line to the story. It is about a job, about "events", or about the whole system."""
         if not self.is_closed:
             self._lines.append(Line(self.now_s(), text, about))
+
+    def note_downtime(self, host: str, began_s: float, ended_s: float) -> None:
+        """Add a time in which a broker did not listen. In a cluster, one may also leave by itself."""
+        self.faults.append(Period("down", host, began_s, ended_s))
+        line = Line(ended_s, f"{host} listens again after {ended_s - began_s:.3f} s", None)
+        insort(self._lines, line, key=lambda line: line.time_s)
 
     def close(self) -> None:
         """The run is over. What its tasks do while they are cancelled does not count."""

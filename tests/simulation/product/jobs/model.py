@@ -1,8 +1,8 @@
 """The specification of a job: what the guides promise, as rules that every history has to follow.
 
 Each rule is a function. Its docstring is the promise, with the page in docs/ that makes it, and it yields a message and
-the jobs concerned for each violation. Promises of safety hold through all faults. Those about speed, and those that a
-lost outcome would blur, are checked only while it is *calm*: when no fault is near.
+the jobs concerned for each violation. A rule is suspended only where a fault could excuse it. Promises of speed, and those
+that a lost outcome would blur, are checked only while it is *calm*: when no fault is near.
 """
 
 from __future__ import annotations
@@ -104,10 +104,14 @@ def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
     for run in facts.runs if not facts.settings.prefetch else ():
         for still in facts.history.stills:
             is_in_pause = still.began_s + _MOMENT_S < run.started_s < still.ended_s
-            was_under_way = run.attempt > 1 or not facts.is_calm(still.began_s, still.began_s + _MOMENT_S)
-            was_held_up = any(fault.subject == run.worker for fault in facts.history.faults)
-            if is_in_pause and still.subject == run.job.call.queue and not (was_under_way or was_held_up):
+            if is_in_pause and still.subject == run.job.call.queue and not _may_have_waited_at_worker(facts, run):
                 yield f"{run.job} has started while its queue was paused", [run.job]
+
+
+def _may_have_waited_at_worker(facts: Facts, run: Run) -> bool:
+    """After an attempt that has lost its worker, a job waits there until it can run alone. (reference/queues.md)"""
+    was_lost = run.attempt > 1 and any(fault.began_s < run.started_s for fault in facts.history.faults)
+    return was_lost or facts.was_held_up(run)
 
 
 @rule
@@ -148,7 +152,7 @@ def a_job_that_has_ended_never_runs_again(facts: Facts) -> Findings:
         for run in job.runs:
             for state, ended_s in ends:
                 is_late = run.started_s > ended_s + (_MOMENT_S if state == "cancelled" else 0)
-                if is_late and not facts.was_held_up(run, since_s=ended_s):
+                if is_late and not facts.was_held_up(run):
                     yield f"{job} has started after it was {state}", [job]
                     break
 
@@ -263,19 +267,27 @@ def _leaves_ready_s(facts: Facts, job: Job) -> float:
 def a_result_is_that_of_the_call(facts: Facts) -> Findings:
     """A job has its own result, or a unique call that of a run that began after it. (jobs/duplicates.md)"""
     for job in facts.jobs:
-        for run in {answer.run: None for answer in job.answers if answer.run and answer.run.job is not job}:
-            if run.job not in facts.stand_ins(job):
+        for answer in [answer for answer in job.answers if answer.run and answer.run.job is not job]:
+            run = answer.run
+            may_follow = job.call.unique or answer.way == "parents"  # a job that was skipped has no result
+            if run.job not in facts.stand_ins(job) or not may_follow:
                 yield f"{job} has the result of {run.job}", [job, run.job]
             elif not job.call.dedup_id and run.started_s < job.sent_s:
                 yield f"{job} was merged into {run.job}, which had already started", [job, run.job]
 
 
 @rule
-def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
-    """The run that gives a call its result has waited for that call's parents, and gets them from `parents()`.
+def a_merged_call_waits_for_its_parents(facts: Facts) -> Findings:
+    """It is checked for duplicates only when they have ended. (reference/queues.md#conditions)"""
+    for job in facts.jobs:
+        for run in {answer.run: None for answer in job.answers if answer.run and not job.call.dedup_id}:
+            if early := [parent for parent in job.parents if run.started_s < facts.earliest_end_s(parent)]:
+                yield f"{job} has the result of {run.job}, which has started before {early} had ended", [job, run.job]
 
-    (jobs/dependencies.md)
-    """
+
+@rule
+def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
+    """The run that gives a call its result gets that call's parents from `parents()`. (jobs/dependencies.md)"""
     for job in facts.jobs:
         for doer in {answer.run.job: None for answer in job.answers if answer.run and not job.call.dedup_id}:
             if missed := [parent for parent in job.parents if parent not in doer.parents]:
@@ -351,10 +363,16 @@ def a_wait_ends_with_its_job(facts: Facts) -> Findings:
     """The broker answers as soon as the job has ended. (reference/tasks.md, reference/http.md)"""
     for job in facts.jobs:
         for answer in job.answers:
-            if answer.way in {"result", "long poll"} and answer.run is not None:
-                start_s = max(answer.asked_s, answer.run.ended_s)
+            has_own_failure = answer.state == "failed" and job.runs and not (job.call.unique or job.operations)
+            if answer.way in {"result", "long poll"} and (answer.run or has_own_failure):
+                start_s = max(answer.asked_s, (answer.run or job.runs[-1]).ended_s)
                 if answer.answered_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
-                    yield f"{answer.way} has returned {answer.answered_s - start_s:.1f} s after {job} was done", [job]
+                    yield f"{answer.way} has returned {answer.answered_s - start_s:.1f} s after {job} had ended", [job]
+
+    idle_s = facts.history.idle_s
+    for job in facts.history.awaited if facts.is_calm(idle_s, idle_s) else ():
+        if any(answer.state in ENDS and answer.answered_s + _PROMPT_S < idle_s for answer in job.answers):
+            yield f"result has not returned, although {job} has ended", [job]
 
 
 # -- every way of asking gives the same, true answer -------------------------------------------------------------------

@@ -28,6 +28,7 @@ _SURROUNDINGS = (
     "weeks",
     "wrong clocks",
     "slow storage",
+    "busy broker",
     "events",
 )
 _QUESTIONS = ("questions", "waiters", "read parents", "alerts")

@@ -19,6 +19,8 @@ class Questions:
     """Most are asked by a process that knows only the uuids."""
 
     def __init__(self, simulation: Simulation, application: Application, history: History) -> None:
+        self.awaited: list[Job] = []
+        """The jobs whose `result` has not returned."""
         self._simulation = simulation
         self._application = application
         self._history = history
@@ -70,18 +72,21 @@ class Questions:
 
     async def _by_result(self, job: Job) -> None:
         asked_s = self._history.now_s()
+        self.awaited.append(job)
         try:
             self._history.answer(job, "result", asked_s, "done", await self._handle(job).result())
         except logmq.TaskFailed as failure:
             self._note_status(job, "result", asked_s, failure.status)
         except logmq.UnknownJob:
             self._history.answer(job, "result", asked_s, "unknown")
+        finally:
+            self.awaited.remove(job)
 
     def _note_status(self, job: Job, way: str, asked_s: float, status: logmq.TaskStatus) -> None:
         if status.ended is not None and status.ended.outcome == "duplicate":
             self._history.answer(job, way, asked_s, "duplicate", original_uuid=status.ended.duplicate_of)
         else:
-            remark = status.waits_for or (status.error and status.error.splitlines()[0])
+            remark = status.waits_for or _first_line(status.error)
             self._history.answer(job, way, asked_s, status.state, status.result, remark=remark)
 
     # -- ways that tell of the job itself ------------------------------------------------------------------------------
@@ -101,7 +106,15 @@ class Questions:
         elif status == 200:
             ended = found.get("ended") or {}
             state = ended.get("outcome") or found.get("outcome") or _task_state(found["state"], found.get("waits_for"))
-            history.answer(job, way, asked_s, state, found.get("result"), original_uuid=ended.get("duplicate_of"))
+            history.answer(
+                job,
+                way,
+                asked_s,
+                state,
+                found.get("result"),
+                original_uuid=ended.get("duplicate_of"),
+                remark=_first_line(found["error"]),
+            )
             if found.get("uuid") not in {None, job.uuid}:
                 history.errors.append(f"{way} has answered a question about {job} with another job")
         elif status != 503:
@@ -129,7 +142,7 @@ class Questions:
             elif one.ended is not None and one.ended.outcome == "duplicate":
                 self._history.answer(job, "search", asked_s, "duplicate", original_uuid=one.ended.duplicate_of)
             else:
-                self._history.answer(job, "search", asked_s, one.state)
+                self._history.answer(job, "search", asked_s, one.state, remark=_first_line(one.error))
 
     async def _by_lists(self) -> None:
         for queue in self._history.settings.queues:
@@ -138,6 +151,10 @@ class Questions:
                 for one in await self._process.mq.queue(GROUP, topic_of(queue)).list_jobs(state):
                     for job in [job for job in self._history.jobs if job.uuid == one.uuid]:
                         self._history.answer(job, "list", asked_s, one.outcome or _task_state(state, one.waits_for))
+
+
+def _first_line(error: str | None) -> str | None:
+    return error.partition("\n")[0] if error else None
 
 
 def _task_state(queue_state: str, waits_for: str | None) -> str:

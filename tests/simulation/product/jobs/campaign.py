@@ -29,7 +29,7 @@ from tests.simulation.product.jobs import model
 from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.events import Events
 from tests.simulation.product.jobs.faults import Faults
-from tests.simulation.product.jobs.history import History, Job
+from tests.simulation.product.jobs.history import History, Job, Period
 from tests.simulation.product.jobs.operating import Operator
 from tests.simulation.product.jobs.program import Phase, Program, Step, generate
 from tests.simulation.product.jobs.questions import Questions
@@ -116,6 +116,7 @@ class _Run:
             self._simulation.slow_down_storage(0.05)
         if "busy broker" in features:
             self._simulation.keep_brokers_busy(0.08)
+            self._history.faults.append(Period("busy", "brokers", 0))  # it can take longer than a lock lasts
         if "events" in features:
             self._background += await web.start(self._events.start())
         if "alerts" in features:

@@ -49,7 +49,7 @@ def merged_call_loses_its_parents(_facts: Facts, _violation: Violation) -> bool:
     return True
 
 
-@known("a_job_is_known_until_its_record_expires", "a_job_can_read_its_parents", seed=29)
+@known("a_job_is_known_until_its_record_expires", "a_job_can_read_its_parents", seed=30)
 def duplicate_of_another_task(facts: Facts, violation: Violation) -> bool:
     """A job whose deduplication id repeats that of another task's job is taken for a job of that task.
 
@@ -63,7 +63,7 @@ def duplicate_of_another_task(facts: Facts, violation: Violation) -> bool:
     return any(other.call.task != one.call.task for one in suspects for other in facts.stand_ins(one))
 
 
-@known("a_job_is_known_until_its_record_expires", seed=106)
+@known("a_job_is_known_until_its_record_expires", seed=3)
 def search_misses_a_job_that_has_just_ended(facts: Facts, violation: Violation) -> bool:
     """A search sees an ended job only once its record has been moved, and waits just 0.3 s for that."""
     return violation.answer.way == "search" and violation.answer.asked_s < facts.history.idle_s
@@ -110,3 +110,10 @@ def merging_deadlocks_with_key_order(facts: Facts, violation: Violation) -> bool
         for other in _with_ancestors(facts, parent)
         if not other.runs
     )
+
+
+@known("exclusive_jobs_keep_their_order", seed=13)
+def exclusive_order_depends_on_partitions(_facts: Facts, violation: Violation) -> bool:
+    """Exclusive jobs line up in the order in which their queue reads its partitions."""
+    first, second = violation.jobs
+    return first.place[0] != second.place[0]

@@ -1,8 +1,8 @@
 """The specification of a job: what the guides promise, as rules that every history has to follow.
 
 Each rule is a function. Its docstring is the promise, with the page in docs/ that makes it, and it yields a message and
-the jobs concerned for each violation. A rule is suspended only where a fault could excuse it. Promises of speed, and those
-that a lost outcome would blur, are checked only while it is *calm*: when no fault is near.
+the jobs concerned for each violation. A rule is suspended only where a fault could excuse it. Promises of
+speed, and those that a lost outcome would blur, are checked only while it is *calm*: when no fault is near.
 """
 
 from __future__ import annotations

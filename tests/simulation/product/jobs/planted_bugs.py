@@ -33,7 +33,7 @@ def planted(rule: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
     return lambda plant: PLANTED_BUGS.append(PlantedBug(plant.__name__, plant, rule, seed))
 
 
-@planted("a_long_poll_is_woken", seed=4)
+@planted("a_long_poll_is_woken", seed=2)
 def a_long_poll_is_never_woken(patch: Patch) -> None:
     """It finds the new records only when its time is up."""
     wait_for_client = records.wait_for_client
@@ -45,8 +45,8 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
     patch.setattr(records, "wait_for_client", wait_until_timeout)
 
 
-@planted("?", seed=0)
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
+    """Generated programs hardly ever hit that moment, so ../test_parents.py aims at it."""
     patch.setattr(dependencies, "state_of", lambda *_: "still unfinished")
 
 
@@ -59,7 +59,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_resume", resume)
 
 
-@planted("a_result_is_that_of_the_call", seed=64)
+@planted("a_result_is_that_of_the_call", seed=107)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     resume = Conditions._resume
@@ -76,7 +76,7 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     patch.setattr(conditions._Job, "can_start", lambda job, now_ms: job in resumed or can_start(job, now_ms))
 
 
-@planted("answers_agree", seed=122)
+@planted("answers_agree", seed=32)
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
     oldest, forget = Results._oldest, Results._forget
@@ -89,7 +89,7 @@ def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     patch.setattr(Results, "_forget", lambda self, _moved: forget(self, self.chosen))
 
 
-@planted("answers_agree", seed=0)
+@planted("answers_agree", seed=4)
 def a_matching_hash_is_trusted(patch: Patch) -> None:
     """The job index no longer compares the key of a message with the one that it was asked for."""
     messages_of = JobIndex.messages_of

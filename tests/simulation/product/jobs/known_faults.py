@@ -69,7 +69,7 @@ def search_misses_a_job_that_has_just_ended(facts: Facts, violation: Violation) 
     return violation.answer.way == "search" and violation.answer.asked_s < facts.history.idle_s
 
 
-@known("every_end_has_its_cause", seed=13)
+@known("every_end_has_its_cause", seed=568)
 def purged_job_keeps_an_earlier_failure(facts: Facts, violation: Violation) -> bool:
     """A job that was retried, and then purged without a record, is reported with the failure before its retry."""
     jobs = _with_ancestors(facts, violation.jobs[0])
@@ -78,7 +78,7 @@ def purged_job_keeps_an_earlier_failure(facts: Facts, violation: Violation) -> b
     )
 
 
-@known("every_end_has_its_cause", seed=19)
+@known("every_end_has_its_cause", seed=278)
 def retried_parent_still_counts_as_failed(facts: Facts, violation: Violation) -> bool:
     """A job fails with "its parent has failed", although that parent was retried before it and has not failed again."""
     parents = [parent for job in _with_ancestors(facts, violation.jobs[0]) for parent in job.parents]
@@ -86,7 +86,7 @@ def retried_parent_still_counts_as_failed(facts: Facts, violation: Violation) ->
     return violation.answer.state == "failed" and was_retried
 
 
-@known("one_at_a_time", "no_more_run_than_the_limit", "a_running_job_is_reported_as_running", seed=59)
+@known("one_at_a_time", "no_more_run_than_the_limit", "a_running_job_is_reported_as_running", seed=159)
 def lock_expires_before_its_commit(facts: Facts, violation: Violation) -> bool:
     """A job is locked while the object store refuses writes, and reaches its worker after that lock has expired."""
     outages = [fault for fault in facts.history.faults if fault.subject == "the object store"]
@@ -97,7 +97,7 @@ def lock_expires_before_its_commit(facts: Facts, violation: Violation) -> bool:
     )
 
 
-@known("every_job_ends", "a_job_is_known_until_its_record_expires", seed=40)
+@known("every_job_ends", "a_job_is_known_until_its_record_expires", seed=1057)
 def merging_deadlocks_with_key_order(facts: Facts, violation: Violation) -> bool:
     """A parent is merged into a unique job that key order keeps behind that parent's child, so neither ever starts."""
     if not facts.settings.key_order or violation.answer.asked_s < facts.history.idle_s:

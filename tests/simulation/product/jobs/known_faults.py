@@ -117,3 +117,10 @@ def exclusive_order_depends_on_partitions(_facts: Facts, violation: Violation) -
     """Exclusive jobs line up in the order in which their queue reads its partitions."""
     first, second = violation.jobs
     return first.place[0] != second.place[0]
+
+
+@known("exclusive_jobs_keep_their_order", seed=162)
+def retry_loses_the_place_behind_a_key(_facts: Facts, violation: Violation) -> bool:
+    """Retrying a job that waits for its exclusive key sends it to the end of the line."""
+    first, _ = violation.jobs
+    return bool(first.operations_of("hurry"))

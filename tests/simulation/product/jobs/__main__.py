@@ -1,6 +1,6 @@
 """Runs seeds of the campaign, and prints each violation with its story.
 
-python -m tests.simulation.product.jobs 13                      one seed, with its known faults too
+python -m tests.simulation.product.jobs 6                       one seed, with its known faults too
 python -m tests.simulation.product.jobs 0 --count 500           until the first violation that is not a known fault
 python -m tests.simulation.product.jobs 0 --count 500 --find NAME    until it finds this known fault or planted bug
 """

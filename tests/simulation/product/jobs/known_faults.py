@@ -112,7 +112,7 @@ def merging_deadlocks_with_key_order(facts: Facts, violation: Violation) -> bool
     )
 
 
-@known("exclusive_jobs_keep_their_order", seed=13)
+@known("exclusive_jobs_keep_their_order", seed=2273)
 def exclusive_order_depends_on_partitions(_facts: Facts, violation: Violation) -> bool:
     """Exclusive jobs line up in the order in which their queue reads its partitions."""
     first, second = violation.jobs

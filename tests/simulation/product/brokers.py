@@ -209,6 +209,12 @@ class _DiskHost(Host):
         store.finish_drops_of(meta)
         return LocalEngine(meta, store, SoleMember(self.name, PORT, config.node_id), ())
 
+    async def _supervise(self) -> None:
+        try:
+            await super()._supervise()
+        finally:
+            await self._meta.close()
+
     async def _after_exit(self) -> None:
         await self._meta.close()
         self.disk = self.disk.crash() if self._has_lost_power else self.disk.kill()

@@ -10,16 +10,19 @@ import pytest
 from tests.simulation.product.brokers import Host
 from tests.simulation.product.simulation import Simulation, on_a_cluster
 
+from logmq.api.kafka.watchdog import SUSPICION_S
 from logmq.model import TopicPartition
 
 LEASE_S = 6
 DOWN_S = 60
+SEND_S = 0.1
 
 
 async def pause_after(simulation: Simulation, fault: Callable[[Host], Awaitable[None]]) -> float:
     """The longest time between two receipts. Checks that every message is stored once, and in order."""
     topic = simulation.client().topic("t")
-    await asyncio.sleep(6)  # the brokers share out their lanes
+    # A simulated broker refuses connections while it starts. Its peers accuse it then, and not again for ten seconds.
+    await asyncio.sleep(15)
     await topic.send(b"0")
     times_s = [simulation.now_s]
 
@@ -48,5 +51,7 @@ async def test_a_killed_leader_is_replaced_within_a_second(simulation: Simulatio
 @pytest.mark.slow
 @on_a_cluster(cluster_lease_ms=1000 * LEASE_S)
 async def test_a_silent_leader_is_replaced_when_its_lease_expires(simulation: Simulation) -> None:
-    """It had renewed its lease at most a quarter of that time before."""
-    assert 0.75 * LEASE_S < await pause_after(simulation, lambda host: host.cut_power(DOWN_S)) < LEASE_S + 1
+    """It had renewed its lease at most a quarter of that time before. The client looks for a new leader at
+    intervals, and then has to send the message again."""
+    pause_s = await pause_after(simulation, lambda host: host.cut_power(DOWN_S))
+    assert 0.75 * LEASE_S < pause_s < LEASE_S + SUSPICION_S + SEND_S

@@ -151,6 +151,9 @@ JOB_PRIORITY_MAX = 100
 JOB_DEDUP_ID_SIZE_MAX = 256
 """Bytes of a deduplication id, which is kept in memory during the group's window, and of a unique or exclusive key."""
 
+JOBS_PER_KEY_MAX = 10_000
+"""The highest `max_per_key`: jobs with one exclusive key that run at once."""
+
 JOB_PARENTS_MAX = 20_000
 """Jobs that one job can run after. Their uuids take three quarters of the usual limit on a message."""
 

@@ -13,6 +13,7 @@ logmq-job-after           the uuids of its parents, separated by commas. It wait
 logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
+logmq-job-max-per-key     a number from 1 to 10,000. So many jobs with its exclusive key may run at once
 
 The broker adds this to a job that is due at once and expires after a duration, if the producer has set its timestamp:
 
@@ -30,7 +31,7 @@ from typing import NamedTuple, TypeAlias
 
 from logmq.config.quantities import parse_duration
 from logmq.errors import InvalidJobHeader
-from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOB_PRIORITY_MAX
+from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOB_PRIORITY_MAX, JOBS_PER_KEY_MAX
 
 Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 
@@ -43,8 +44,9 @@ AFTER = "logmq-job-after"
 EVEN_IF_FAILED = "logmq-job-even-if-failed"
 UNIQUE = "logmq-job-unique"
 EXCLUSIVE = "logmq-job-exclusive"
+MAX_PER_KEY = "logmq-job-max-per-key"
 ARRIVED = "logmq-job-arrived"
-_CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE})
+_CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE, MAX_PER_KEY})
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
@@ -55,6 +57,7 @@ _STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08..
 _WHOLE_PRIORITY = re.compile(b"(%s%s)" % (re.escape(bytes([2 * len(_PRIORITY_NAME)])), _STORED_PRIORITY.pattern))
 """The same after the length of the name, so that a longer name does not match."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
+_COUNT_VALUE = re.compile(rb"[0-9]{1,5}")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
 _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
@@ -74,6 +77,7 @@ class Conditions(NamedTuple):
     even_if_failed: bool = False
     unique: bytes | None = None
     exclusive: bytes | None = None
+    max_per_key: int = 1
 
     @property
     def involve_other_jobs(self) -> bool:
@@ -199,6 +203,7 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
         _parse_flag(EVEN_IF_FAILED, values.get(EVEN_IF_FAILED, b"false")),
         _parse_key(UNIQUE, values[UNIQUE]) if UNIQUE in values else None,
         _parse_key(EXCLUSIVE, values[EXCLUSIVE]) if EXCLUSIVE in values else None,
+        _parse_max_per_key(values[MAX_PER_KEY], has_key=EXCLUSIVE in values) if MAX_PER_KEY in values else 1,
     )
 
 
@@ -231,6 +236,14 @@ def _parse_key(name: str, value: bytes | None) -> bytes:
     if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
         raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
     return value
+
+
+def _parse_max_per_key(value: bytes, *, has_key: bool) -> int:
+    if not has_key:
+        raise InvalidJobHeader(MAX_PER_KEY, value, f"the message also needs the header {EXCLUSIVE}")
+    if _COUNT_VALUE.fullmatch(value) and 1 <= (count := int(value)) <= JOBS_PER_KEY_MAX:
+        return count
+    raise InvalidJobHeader(MAX_PER_KEY, value, f"expected a whole number from 1 to {JOBS_PER_KEY_MAX}")
 
 
 def _parse_flag(name: str, value: bytes) -> bool:

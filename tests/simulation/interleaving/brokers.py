@@ -123,11 +123,14 @@ class Cluster:
         await self.replace(self._random.choice(self.servers), is_killed=self._random.random() < 0.4)
 
     async def replace(self, server: Server, *, is_killed: bool) -> None:
+        await self.remove(server, is_killed=is_killed)
+        await self._add()
+
+    async def remove(self, server: Server, *, is_killed: bool = False) -> None:
         node = server.broker.cluster.node
         if not is_killed:
             await self._members[node].leave()
         self._members.pop(node).kill()
-        await self._add()
 
     async def make_unreadable(self, partition: TopicPartition) -> None:
         """Kill the leader of a partition and lose the object that its successor would start from."""

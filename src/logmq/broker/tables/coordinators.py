@@ -80,6 +80,7 @@ class Coordinators(Generic[C]):
         self._attempts: dict[int, asyncio.Future[Exception | None]] = {}
         """How the current attempt to load each of these partitions ends."""
         self._follows_leaders = False
+        self._is_closed = False
         self.is_open = False
         """Whether `open` has nothing left to do."""
 
@@ -129,7 +130,8 @@ class Coordinators(Generic[C]):
             await self._topics.alter(self.topic, overrides=_KEEP_EVERYTHING)
 
     async def close(self) -> None:
-        """Close all coordinators."""
+        """Close all coordinators, and load no more, even if this broker is still given partitions to lead."""
+        self._is_closed = True
         for index in {*self._loaded, *self._loading}:
             self._drop(index)
 
@@ -199,6 +201,8 @@ class Coordinators(Generic[C]):
             self._start_loading(index)
 
     def _start_loading(self, index: int, replaced: Table[Any] | None = None) -> None:
+        if self._is_closed:
+            return
         self._attempts[index] = asyncio.get_running_loop().create_future()
         self._loading[index] = asyncio.ensure_future(self._load_until_done(index, replaced))
 

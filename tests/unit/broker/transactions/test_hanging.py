@@ -122,16 +122,18 @@ async def test_a_broker_that_has_stopped_looks_after_no_transactions(rig: Rig, m
     """Its store is closed next, so the periodic checks could only fail."""
 
     async def note(self: object) -> None:
-        if asyncio.get_running_loop() is loop:  # the broker of a session's fixture may be running on another thread
-            checks.append(self)
+        checks.append(self)
 
-    loop = asyncio.get_running_loop()
     checks: list[object] = []
     await rig.broker.transactions.coordinators.open()
     await rig.broker.transactions.begin("id", 1_000)
+    leader = rig.broker.cluster.membership.leader(rig.broker.transactions.coordinators.partition_of("id"))
     for broker in [server.broker for server in rig.cluster.servers] if hasattr(rig, "cluster") else [rig.broker]:
         await broker.stop()
     monkeypatch.setattr(TransactionCoordinator, "sweep", note)
     monkeypatch.setattr(hanging.HangingTransactions, "_check", note)
+    if hasattr(rig, "cluster"):  # its partitions go to the other brokers, which have stopped too
+        (server,) = [one for one in rig.cluster.servers if one.broker.cluster.node == leader]
+        await rig.cluster.remove(server)
     await asyncio.sleep(HANGING_CHECK_INTERVAL_S)
     assert checks == []

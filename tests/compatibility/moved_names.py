@@ -16,6 +16,7 @@ from pathlib import Path
 from tests.needs import ROOT
 
 PUBLIC_MODULES = ("logmq", "logmq.celery", "logmq.client", "logmq.django", "logmq.errors", "logmq.testing")
+_PATCHED_NAME = re.compile(r'setattr\("(logmq\.broker\.[a-z_.]+)\.(\w+)"')
 
 
 def update_imports(path: Path) -> None:
@@ -25,6 +26,7 @@ def update_imports(path: Path) -> None:
 
 @cache  # releases have many files in common
 def _with_updated_imports(source: str) -> str:
+    source = _PATCHED_NAME.sub(lambda match: f'setattr("{_home(match[1], match[2]) or match[1]}.{match[2]}"', source)
     if "from logmq." not in source:
         return source
 

@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from logmq.broker.consuming.key_index import KeyIndexes
     from logmq.broker.consuming.key_watcher import KeyWatcher
     from logmq.broker.producing.placement import KeyPlacement
-    from logmq.broker.queues.queues import Queues
-    from logmq.broker.queues.users import QueueUsers
+    from logmq.broker.queues.core.users import QueueUsers
+    from logmq.broker.queues.operations.queues import Queues
     from logmq.broker.registry.registry import Registry
     from logmq.broker.schedules.scheduler import ScheduleOwners
     from logmq.broker.schedules.schedules import Schedules
@@ -236,8 +236,8 @@ class BrokerCore(TopicLogs):
     @cached_property
     def queues(self) -> Queues:
         """The work queues. A single broker loads them with the first one."""
-        from logmq.broker.queues.context import QueueServices  # noqa: PLC0415
-        from logmq.broker.queues.queues import Queues  # noqa: PLC0415
+        from logmq.broker.queues.core.context import QueueServices  # noqa: PLC0415
+        from logmq.broker.queues.operations.queues import Queues  # noqa: PLC0415
 
         services = QueueServices(
             logs=self,
@@ -323,7 +323,7 @@ class BrokerCore(TopicLogs):
     async def _drop_automatic_topics(self, topic: str) -> None:
         """Delete the topics in which the queues of a topic keep dead letters and results."""
         if QUEUES_TOPIC in self.topics.names():
-            from logmq.broker.queues.results import results_topic  # noqa: PLC0415
+            from logmq.broker.queues.records.results import results_topic  # noqa: PLC0415
 
             await self.refresh_topics()
             results = [results_topic(group, topic) for group in self.queue_registry.of_topic(topic)]

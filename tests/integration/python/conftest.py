@@ -34,7 +34,7 @@ def name() -> str:
 @pytest.fixture
 def patient_searches(monkeypatch: pytest.MonkeyPatch) -> None:
     """A search waits for the records of the jobs that have just ended, however long it takes to store them."""
-    monkeypatch.setattr("logmq.broker.queues.results._MOVE_WAIT_S", 60)
+    monkeypatch.setattr("logmq.broker.queues.records.results._MOVE_WAIT_S", 60)
 
 
 @pytest.fixture

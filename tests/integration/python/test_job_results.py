@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.api.jobs import progress
-from logmq.broker.queues.results import results_topic
+from logmq.broker.queues.records.results import results_topic
 
 
 @pytest.fixture(autouse=True)

@@ -11,7 +11,7 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.api.admin.queues import QueueAdmin
-from logmq.broker.queues import job_watcher
+from logmq.broker.queues.operations import job_watcher
 from logmq.client import Client as TextClient
 
 

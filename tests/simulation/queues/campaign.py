@@ -18,7 +18,10 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues import intake, job_list, lookahead, scanning, state_log, stretches
+from logmq.broker.queues.intake import intake, lookahead
+from logmq.broker.queues.messages import scanning
+from logmq.broker.queues.state import job_list, stretches
+from logmq.broker.queues.storing import state_log
 from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S

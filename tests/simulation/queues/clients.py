@@ -15,7 +15,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.producing import contents
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.demand import Demand
+from logmq.broker.queues.core.demand import Demand
 from logmq.broker.transactions.atomic_writes import parts_of
 from logmq.errors import JobFinished, LockLost, LogMQError, UnknownJob, UnknownTopic
 from logmq.model import Format, TopicPartition

@@ -12,11 +12,12 @@ from tests.simulation.queues.campaign import run_cluster, run_single
 from tests.simulation.queues.graph_clients import GraphClients
 from tests.simulation.seeds import more_at_length, one_quick
 
-from logmq.broker.queues import conditions, state_log
-from logmq.broker.queues.partition_state import PartitionState
-from logmq.broker.queues.queue import Queue
-from logmq.broker.queues.rows import Scanned
-from logmq.broker.queues.state import QueueState
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.gate import conditions
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.rows import Scanned
 
 Patch = pytest.MonkeyPatch
 

@@ -18,7 +18,8 @@ from logmq.api.jobs import state
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
 from logmq.api.jobs.worker import JobWorker
-from logmq.broker.queues import queue, workers
+from logmq.broker.queues.core import queue
+from logmq.broker.queues.operations import workers
 from logmq.errors import InvalidJobRequest
 from logmq.sources import RANDOM
 from logmq.wire.jobs import JobId, JobReport, JobState, Outcome

@@ -15,12 +15,13 @@ from tests.simulation.queues.clients import Clients
 from tests.simulation.seeds import more_at_length, one_quick
 
 from logmq.broker.queue_registry import QueueRegistry
-from logmq.broker.queues import dead_letters, state_log
-from logmq.broker.queues.coordinator import QueueCoordinator
-from logmq.broker.queues.key_order import KeyOrder
-from logmq.broker.queues.rows import Scanned
-from logmq.broker.queues.state import QueueState
-from logmq.broker.queues.state_log import StateLog
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.key_order import KeyOrder
+from logmq.broker.queues.letters import dead_letters
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.rows import Scanned
+from logmq.broker.queues.storing.state_log import StateLog
 
 Patch = pytest.MonkeyPatch
 

@@ -12,12 +12,13 @@ from tests.simulation.queues.campaign import run_cluster, run_single
 from tests.simulation.queues.result_clients import ResultClients
 from tests.simulation.seeds import more_at_length
 
-from logmq.broker.queues import acknowledgements, state_log
-from logmq.broker.queues.queue import Queue
-from logmq.broker.queues.rows import Scanned
-from logmq.broker.queues.state import QueueState
-from logmq.broker.queues.state_log import StateLog
-from logmq.broker.queues.values import JobResult
+from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import JobResult
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.rows import Scanned
+from logmq.broker.queues.storing.state_log import StateLog
 from logmq.errors import JobFinished
 from logmq.wire.jobs import Ack, JobId
 

@@ -14,7 +14,7 @@ from tests.unit.protocols.http.registry.stage import opened, record
 from tests.unit.protocols.text_session import connect
 
 from logmq.broker.groups.entries import StoredOffset
-from logmq.broker.queues import state_log
+from logmq.broker.queues.storing import state_log
 from logmq.broker.tables import gaps
 from logmq.broker.tables import table as tables
 from logmq.errors import Damaged, RetriableError

@@ -137,7 +137,7 @@ def _frames(path: Path, base_offset: int) -> Iterator[Row]:
 
 def _queue_row(frame: Row) -> Row:
     """A frame of `__share_group_state` as the change that it stores. A `Created` row gives a queue its number."""
-    from logmq.broker.queues.state_log import decode_row  # noqa: PLC0415 - other files do not need the broker
+    from logmq.broker.queues.storing.state_log import decode_row  # noqa: PLC0415 - other files do not need the broker
 
     unreadable = {"offset": frame["offset"], "change": "?", "queue": "", "damaged": True}
     if "damaged" in frame:
@@ -153,7 +153,7 @@ def _queue_row(frame: Row) -> Row:
 
 def _readable(value: Any) -> Any:
     """A part of a queue's row as JSON values. Packed jobs become lists of an offset, a value and the attempts."""
-    from logmq.broker.queues.job_list import Columns  # noqa: PLC0415
+    from logmq.broker.queues.state.job_list import Columns  # noqa: PLC0415
 
     if isinstance(value, bytes):
         return list(map(list, Columns.unpack(value).entries()))

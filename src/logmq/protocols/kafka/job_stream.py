@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from logmq.broker.queues.demand import Demand
+from logmq.broker.queues.core.demand import Demand
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.protocols.jobs import give_back, require_work, returns_of, with_payer

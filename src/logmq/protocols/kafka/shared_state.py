@@ -10,7 +10,7 @@ from logmq.protocols.kafka.share_sessions import ShareSessions
 
 if TYPE_CHECKING:
     from logmq.broker.consuming.key_watcher import KeyWatcher
-    from logmq.broker.queues.job_watcher import JobWatcher
+    from logmq.broker.queues.operations.job_watcher import JobWatcher
     from logmq.protocols.kafka.context import KafkaContext
     from logmq.protocols.kafka.job_stream import JobStream
 

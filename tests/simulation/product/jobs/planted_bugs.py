@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from logmq.broker.queues import conditions, dependencies
-from logmq.broker.queues.conditions import Conditions
-from logmq.broker.queues.job_index import JobIndex
-from logmq.broker.queues.results import Results
+from logmq.broker.queues.gate import conditions, dependencies
+from logmq.broker.queues.gate.conditions import Conditions
+from logmq.broker.queues.records.job_index import JobIndex
+from logmq.broker.queues.records.results import Results
 from logmq.protocols.http.handlers import records
 
 Patch = pytest.MonkeyPatch

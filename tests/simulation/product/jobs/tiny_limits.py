@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib import import_module
-from pkgutil import iter_modules
+from pkgutil import walk_packages
 from random import Random
 from unittest.mock import patch
 from zlib import crc32
@@ -16,62 +16,71 @@ PARENT_WAIT_S = 30
 """Instead of ten minutes, for a parent that is in no queue."""
 
 _READ_AHEAD = {
-    "broker.queues.intake": {"QUEUE_READ_AHEAD_COUNT": [1, 3], "_READ_AHEAD_MIN": [1], "READ_SIZE": [1]},
-    "broker.queues.held_back": {"QUEUE_READ_AHEAD_COUNT": [1, 3]},
+    "broker.queues.intake.intake": {"QUEUE_READ_AHEAD_COUNT": [1, 3], "_READ_AHEAD_MIN": [1], "READ_SIZE": [1]},
+    "broker.queues.intake.held_back": {"QUEUE_READ_AHEAD_COUNT": [1, 3]},
 }
 """These have an effect only together."""
 
 _LIMITS = {
     "api.jobs.state": {"ACKS_MAX": [1, 2]},
-    "broker.queues.admin": {"_LISTED_PER_STEP": [1], "JOBS_CANCELLED_WITH_RECORDS_MAX": [1], "READ_SIZE": [1]},
-    "broker.queues.backlog": {"READ_SIZE": [1]},
-    "broker.queues.conditions": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
-    "broker.queues.coordinator": {"_LOADED_PER_TURN": [1]},
-    "broker.queues.dead_letters": {"DEAD_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
-    "broker.queues.dedup_ids": {"_OLDEST_COUNT": [1]},
-    "broker.queues.dependencies": {"_STEP_COUNT": [1, 2]},
-    "broker.queues.gate": {"_STEP_COUNT": [1, 2], "JOBS_PER_TURN": [1]},
-    "broker.queues.holds": {"_QUEUES_PER_TURN": [1]},
-    "broker.queues.index_tables": {"JOB_INDEX_CACHE_SIZE": [0]},
-    "broker.queues.intake": {"_IDS_AT_ONCE": [1]},
-    "broker.queues.job_index": {
+    "broker.queues.tools.admin": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
+    "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
+    "broker.queues.intake.backlog": {"READ_SIZE": [1]},
+    "broker.queues.gate.conditions": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
+    "broker.queues.coordination.coordinator": {"_LOADED_PER_TURN": [1]},
+    "broker.queues.letters.dead_letters": {"DEAD_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
+    "broker.queues.state.dedup_ids": {"_OLDEST_COUNT": [1]},
+    "broker.queues.gate.dependencies": {"_STEP_COUNT": [1, 2]},
+    "broker.queues.gate.gate": {"_STEP_COUNT": [1, 2], "JOBS_PER_TURN": [1]},
+    "broker.queues.core.holds": {"_QUEUES_PER_TURN": [1]},
+    "broker.queues.core.index_tables": {"JOB_INDEX_CACHE_SIZE": [0]},
+    "broker.queues.intake.intake": {"_IDS_AT_ONCE": [1]},
+    "broker.queues.records.job_index": {
         "JOB_INDEX_BLOCK_COUNT": [2, 5],
         "_BLOCKS_PER_TURN": [1],
         "_MESSAGES_PER_TURN": [1],
         "READ_SIZE": [1],
         "crc32": [lambda data: crc32(data) % 3],  # most keys then have the hash of another
     },
-    "broker.queues.job_list": {"_BLOCK_COUNT": [2], "_PACKED_BLOCKS": [2]},
-    "broker.queues.job_watcher": {"_LOOKUPS_MAX": [1], "_POLL_JOBS_MAX": [1, 2]},
-    "broker.queues.key_order": {"_BLOCK_COUNT": [2]},
-    "broker.queues.key_reader": {"_KEYS_AT_ONCE": [1]},
-    "broker.queues.letter_lookup": {"_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
-    "broker.queues.lookahead": {"_GAPS_MAX": [2], "READ_SIZE": [1]},
-    "broker.queues.merging": {"_TURN_JOB_COUNT": [1]},
-    "broker.queues.parents": {"_FIRST_STEP_COUNT": [1], "JOBS_LISTED_SIZE_MAX": [1]},
-    "broker.queues.queue": {"JOBS_PER_STEP": [1, 2]},
-    "broker.queues.reading": {
+    "broker.queues.state.job_list": {"_BLOCK_COUNT": [2], "_PACKED_BLOCKS": [2]},
+    "broker.queues.operations.job_watcher": {"_LOOKUPS_MAX": [1], "_POLL_JOBS_MAX": [1, 2]},
+    "broker.queues.core.key_order": {"_BLOCK_COUNT": [2]},
+    "broker.queues.intake.key_reader": {"_KEYS_AT_ONCE": [1]},
+    "broker.queues.letters.letter_lookup": {"_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
+    "broker.queues.intake.lookahead": {"_GAPS_MAX": [2], "READ_SIZE": [1]},
+    "broker.queues.storing.merging": {"_TURN_JOB_COUNT": [1]},
+    "broker.queues.lookup.parents": {"_FIRST_STEP_COUNT": [1], "JOBS_LISTED_SIZE_MAX": [1]},
+    "broker.queues.core.queue": {"JOBS_PER_STEP": [1, 2]},
+    "broker.queues.messages.reading": {
         "QUEUE_CACHE_SIZE": [0],
         "_LARGE_COUNT": [2],
         "_INLINE_COUNT_MAX": [1],
         "_READS_PER_TURN": [1],
         "_READ_SIZE_MIN": [1],
     },
-    "broker.queues.results": {
+    "broker.queues.records.results": {
         "_BATCH_COUNT": [1],
         "_MOVE_COUNT": [1, 3],
         "_LETTERS_AT_ONCE": [1],
         "_HOLD_STEP_MAX_MS": [1],
     },
-    "broker.queues.scanning": {"_INLINE_COUNT_MAX": [1], "_STEP_COUNT": [2], "_RUN_COUNT": [1, 2]},
-    "broker.queues.search": {"_DESCRIBED_PER_TURN": [1], "JOB_SEARCH_EXAMINED_MAX": [5]},
-    "broker.queues.search_logs": {"_BLOCK_COUNT_MIN": [1], "_BLOCK_COUNT_MAX": [2], "_INDEX_PRECISION_COUNT": [1]},
-    "broker.queues.served": {"_LOCKS_PER_TURN": [1]},
-    "broker.queues.snapshots": {"_ITEMS_PER_ROW": [2], "_ERRORS_PER_ROW": [1], "_BLOCKS_PER_ROW": [1]},
-    "broker.queues.state": {"JOB_ERRORS_KEPT_MAX": [1], "_TOKEN_RANGES_MAX": [2]},
-    "broker.queues.state_log": {"QUEUE_LOG_SIZE_MIN": [500, 3000], "_APPEND_SIZE": [200], "_TURN_WEIGHT": [100]},
-    "broker.queues.stretches": {"_COUNT_MAX": [5]},
-    "broker.queues.uuids": {"_LAG_MAX": [2], "_BACKLOG_AGE_S": [1], "_LETTERS_PER_TURN": [1]},
+    "broker.queues.messages.scanning": {"_INLINE_COUNT_MAX": [1], "_STEP_COUNT": [2], "_RUN_COUNT": [1, 2]},
+    "broker.queues.operations.search": {"_DESCRIBED_PER_TURN": [1], "JOB_SEARCH_EXAMINED_MAX": [5]},
+    "broker.queues.tools.search_logs": {
+        "_BLOCK_COUNT_MIN": [1],
+        "_BLOCK_COUNT_MAX": [2],
+        "_INDEX_PRECISION_COUNT": [1],
+    },
+    "broker.queues.serving.served": {"_LOCKS_PER_TURN": [1]},
+    "broker.queues.storing.snapshots": {"_ITEMS_PER_ROW": [2], "_ERRORS_PER_ROW": [1], "_BLOCKS_PER_ROW": [1]},
+    "broker.queues.state.state": {"JOB_ERRORS_KEPT_MAX": [1], "_TOKEN_RANGES_MAX": [2]},
+    "broker.queues.storing.state_log": {
+        "QUEUE_LOG_SIZE_MIN": [500, 3000],
+        "_APPEND_SIZE": [200],
+        "_TURN_WEIGHT": [100],
+    },
+    "broker.queues.state.stretches": {"_COUNT_MAX": [5]},
+    "broker.queues.records.uuids": {"_LAG_MAX": [2], "_BACKLOG_AGE_S": [1], "_LETTERS_PER_TURN": [1]},
 }
 
 
@@ -85,10 +94,12 @@ class TinyLimits:
 
     @contextmanager
     def in_force(self) -> Iterator[None]:
-        for module in iter_modules(queues.__path__, f"{queues.__name__}."):
+        for module in walk_packages(queues.__path__, f"{queues.__name__}."):
             import_module(module.name)  # one that was first imported within the block would keep the values
         with ExitStack() as patches:
-            patches.enter_context(patch("logmq.broker.queues.dependencies.JOB_PARENT_WAIT_MS", 1000 * PARENT_WAIT_S))
+            patches.enter_context(
+                patch("logmq.broker.queues.gate.dependencies.JOB_PARENT_WAIT_MS", 1000 * PARENT_WAIT_S)
+            )
             for (module, name), value in self.values.items():
                 patches.enter_context(patch.object(import_module(f"logmq.{module}"), name, value))
             yield

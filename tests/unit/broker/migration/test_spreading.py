@@ -17,7 +17,7 @@ from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.offsets import CommittedOffsets
 from logmq.broker.migration.migration import LostRange, Migration
 from logmq.broker.migration.spreading import TABLES
-from logmq.broker.queues import state_log
+from logmq.broker.queues.storing import state_log
 from logmq.broker.tables.coordinators import index_of
 from logmq.config import Config
 from logmq.errors import MigrationRefused, OffsetsLost

@@ -9,7 +9,7 @@ import pytest
 from tests.support.brokers import core_in
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 
-from logmq.broker.queues import split
+from logmq.broker.queues.messages import split
 from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.limits import JOBS_TAKEN_SIZE, MIB

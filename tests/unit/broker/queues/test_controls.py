@@ -16,8 +16,9 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues import intake, state_log
-from logmq.broker.queues.history import History
+from logmq.broker.queues.intake import intake
+from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.storing import state_log
 from logmq.errors import InvalidSetting, UnknownGroup, UnknownJob
 from logmq.limits import QUEUE_HISTORY_COUNT
 from logmq.model import QUEUES_TOPIC, Format

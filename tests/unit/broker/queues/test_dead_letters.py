@@ -17,7 +17,7 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.letter_topics import dead_letter_topic
+from logmq.broker.queues.letters.letter_topics import dead_letter_topic
 from logmq.errors import InvalidSetting
 from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
@@ -195,7 +195,7 @@ async def test_a_long_reason_is_not_multiplied_by_many_jobs(rig: SingleRig, jobs
 async def test_no_job_is_handed_out_while_too_many_wait_to_become_dead_letters(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("logmq.broker.queues.queue.JOBS_FAILED_MAX", 2)
+    monkeypatch.setattr("logmq.broker.queues.core.queue.JOBS_FAILED_MAX", 2)
     await rig.create()
     await rig.configure(errors_deadletterqueue_topic_name="graves")
     await rig.send(b"a", b"b", b"c")
@@ -249,7 +249,7 @@ async def test_two_queues_never_share_an_automatic_topic(rig: Rig) -> None:
 async def test_queues_that_shared_a_topic_keep_their_letters(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Earlier releases let that happen. The shared topic also outlives the topic of its first letter."""
     with monkeypatch.context() as patch:
-        patch.setattr("logmq.broker.queues.letter_topics._namesakes", lambda *_: ())
+        patch.setattr("logmq.broker.queues.letters.letter_topics._namesakes", lambda *_: ())
         for group, topic in _NAMESAKES:
             await rig.create(topic)
             assert await _reject(rig, group, topic) == "dlq.orders.eu.billing"

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from logmq.broker.queues import dedup_ids
-from logmq.broker.queues.dedup_ids import DedupIds
+from logmq.broker.queues.state import dedup_ids
+from logmq.broker.queues.state.dedup_ids import DedupIds
 
 
 def test_a_copy_of_deduplication_ids_leaves_out_what_is_added_while_it_is_made() -> None:

@@ -11,7 +11,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slow
 from logmq.broker.producing import batches as producing
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
-from logmq.broker.queues import intake
+from logmq.broker.queues.intake import intake
 from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.model import TopicPartition
 from logmq.records import batches

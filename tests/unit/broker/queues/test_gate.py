@@ -12,7 +12,9 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import admin, conditions, dependencies, results
+from logmq.broker.queues.gate import conditions, dependencies
+from logmq.broker.queues.records import results
+from logmq.broker.queues.tools import admin, changing
 from logmq.model import TopicPartition
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -189,7 +191,7 @@ async def test_a_late_copy_of_an_earlier_record_does_not_hide_the_end_of_a_paren
 async def test_jobs_that_vanish_free_their_keys_and_fail_their_children(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, action: str
 ) -> None:
-    monkeypatch.setattr(admin, "JOBS_CANCELLED_WITH_RECORDS_MAX", 0)
+    monkeypatch.setattr(changing, "JOBS_CANCELLED_WITH_RECORDS_MAX", 0)
     monkeypatch.setattr(dependencies, "JOB_PARENT_WAIT_MS", 2000)
     await prepare(rig)
     queues = rig.broker.queues

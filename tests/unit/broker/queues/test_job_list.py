@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from logmq.broker.queues import job_list
-from logmq.broker.queues.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.state import job_list
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -12,10 +12,10 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 from tests.unit.broker.queues.test_priorities import jobs_of, ranked
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import split
-from logmq.broker.queues.job_list import JobList
-from logmq.broker.queues.key_order import KeyOrder
-from logmq.broker.queues.split import Split
+from logmq.broker.queues.core.key_order import KeyOrder
+from logmq.broker.queues.messages import split
+from logmq.broker.queues.messages.split import Split
+from logmq.broker.queues.state.job_list import JobList
 from logmq.records import records
 from logmq.records.batches import HEADER_SIZE, header_at
 from logmq.records.records import BatchRecord
@@ -83,7 +83,7 @@ async def test_retrying_a_dead_job_does_not_wait_for_the_backlog(rig: Rig, is_na
     await rig.ack(job, outcome=Outcome.REJECT)
     await asyncio.sleep(5)
     intake = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).intake
-    intake.close()  # so only the request could read
+    intake._following.cancel()  # so only the request could read
     await rig.send(*keyed(100))
 
     ids, states = ([job.id], [JobState.DELAYED, JobState.DEAD]) if is_named else (None, [JobState.DEAD])

@@ -15,7 +15,8 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues import held_back, intake, state_log
+from logmq.broker.queues.intake import held_back, intake
+from logmq.broker.queues.storing import state_log
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.model import Format, TopicPartition
 from logmq.records.batches import with_producer

@@ -21,11 +21,14 @@ from tests.unit.broker.queues.rig import (
 from tests.unit.broker.queues.test_open_transactions import begin
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import intake, lookahead, scanning, state_log, stretches
-from logmq.broker.queues.job_list import NEVER, JobList
-from logmq.broker.queues.partition_state import PartitionState
-from logmq.broker.queues.rows import Scanned
-from logmq.broker.queues.state import QueueState
+from logmq.broker.queues.intake import intake, lookahead
+from logmq.broker.queues.messages import scanning
+from logmq.broker.queues.state import stretches
+from logmq.broker.queues.state.job_list import NEVER, JobList
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.rows import Scanned
 from logmq.errors import InvalidJobHeader
 from logmq.model import TopicPartition
 from logmq.records import batches

@@ -20,7 +20,8 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import admin, job_index, results, task_counts
+from logmq.broker.queues.records import job_index, results, task_counts
+from logmq.broker.queues.tools import changing
 from logmq.errors import Damaged, UnknownJob
 from logmq.model import TopicPartition
 from logmq.storage.local.names import log_name
@@ -271,7 +272,7 @@ async def test_only_the_queues_of_tasks_keep_records_by_default(rig: Rig) -> Non
 @on_one_broker
 async def test_other_messages_in_a_queue_of_tasks_get_no_records(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Celery has a queue for the replies to each client, and one for each listener to its events."""
-    monkeypatch.setattr("logmq.broker.queues.queues.is_task_queue", lambda *_: True)
+    monkeypatch.setattr("logmq.broker.queues.operations.queues.is_task_queue", lambda *_: True)
     await rig.create(TOPIC)
     await rig.broker.queues.open(GROUP, TOPIC)
     for value, has_records in [(b'{"type": "worker-heartbeat"}', False), (b'{"task": "shop.mail"}', True)]:
@@ -283,7 +284,7 @@ async def test_other_messages_in_a_queue_of_tasks_get_no_records(rig: Rig, monke
 
 @on_one_broker
 async def test_records_that_cannot_be_stored_do_not_stop_the_queue(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("results", "queue"):
+    for module in ("records.results", "core.queue"):
         monkeypatch.setattr(f"logmq.broker.queues.{module}.JOB_RESULTS_UNMOVED_SIZE", 2_000)
     await set_up(rig)
     monkeypatch.setattr(results.Results, "_open_topic", lambda _: rig.broker.topics.find("missing"))
@@ -324,7 +325,7 @@ async def test_a_dead_job_whose_message_was_deleted_keeps_its_uuid_when_it_ends(
 @on_one_broker
 async def test_a_long_backlog_is_cancelled_without_being_read(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its jobs get no records, which would take time and memory for each."""
-    monkeypatch.setattr(admin, "JOBS_CANCELLED_WITH_RECORDS_MAX", 5)
+    monkeypatch.setattr(changing, "JOBS_CANCELLED_WITH_RECORDS_MAX", 5)
     await set_up(rig)
     for count, is_recorded in [(5, True), (6, False)]:
         await enqueue(rig, count - 1)

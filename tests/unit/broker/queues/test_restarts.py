@@ -6,7 +6,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_a_cluster, on_one
 from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.reading import JobReader
+from logmq.broker.queues.messages.reading import JobReader
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.wire.jobs import Ack, Outcome, TakeRequest

@@ -16,7 +16,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues import progress, queue
+from logmq.broker.queues.core import progress, queue
 from logmq.errors import DiskFull, LockLost, Throttled, Unavailable
 from logmq.model import QUEUES_TOPIC
 from logmq.storage.engine import Append

@@ -10,12 +10,12 @@ import msgspec
 import pytest
 from tests.integration.cluster import releases
 
-from logmq.broker.queues import changes
-from logmq.broker.queues.changes import MessagesRead, PartitionNote, QueueNote, Untagged
-from logmq.broker.queues.rows import changes_in, row_of
-from logmq.broker.queues.state_log import decode_row
-from logmq.broker.queues.stretches import Stretch
-from logmq.broker.queues.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state import changes
+from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
+from logmq.broker.queues.state.stretches import Stretch
+from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.storing.rows import changes_in, row_of
+from logmq.broker.queues.storing.state_log import decode_row
 from logmq.wire.jobs import JobId, Outcome
 
 earlier = releases.earlier
@@ -74,7 +74,7 @@ EXAMPLES = [*[change for change, _ in WRITTEN_BY_23754B51], *ADDED_SINCE, DEADLI
 
 READ_AND_WRITE_AGAIN = """
 import sys, msgspec
-from logmq.broker.queues.state_log import decode_row
+from logmq.broker.queues.storing.state_log import decode_row
 for line in sys.stdin:
     print(msgspec.msgpack.encode(decode_row(bytes.fromhex(line))).hex())
 """

@@ -9,8 +9,11 @@ from unittest.mock import Mock
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
-from logmq.broker.queues import intake, search, search_logs, task_counts
-from logmq.broker.queues.arguments import arguments_of, shown
+from logmq.broker.queues.intake import intake
+from logmq.broker.queues.operations import search
+from logmq.broker.queues.records import task_counts
+from logmq.broker.queues.tools import search_logs
+from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.errors import InvalidJobRequest
 from logmq.model import Format
 from logmq.records.records import BatchRecord

@@ -11,13 +11,17 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues import admin, job_list, key_order, key_reader, queue, state_log
-from logmq.broker.queues.changes import Created, MessagesRead
-from logmq.broker.queues.job_list import Columns, JobList
-from logmq.broker.queues.key_order import KeyOrder
-from logmq.broker.queues.snapshots import snapshot_of
-from logmq.broker.queues.state import QueueState
-from logmq.broker.queues.state_log import StateLog
+from logmq.broker.queues.core import key_order, queue
+from logmq.broker.queues.core.key_order import KeyOrder
+from logmq.broker.queues.intake import key_reader
+from logmq.broker.queues.state import job_list
+from logmq.broker.queues.state.changes import Created, MessagesRead
+from logmq.broker.queues.state.job_list import Columns, JobList
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.snapshots import snapshot_of
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.broker.queues.tools import changing
 from logmq.model import QUEUES_TOPIC, TopicPartition
 from logmq.wire.jobs import JobState, Outcome
 
@@ -28,7 +32,7 @@ COUNT = 400
 def tiny_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name in (
         (queue, "JOBS_PER_STEP"),
-        (admin, "JOBS_PER_STEP"),
+        (changing, "JOBS_PER_STEP"),
         (key_reader, "_KEYS_AT_ONCE"),
         (job_list, "_BLOCK_COUNT"),
         (job_list, "_PACKED_BLOCKS"),

@@ -19,7 +19,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues import state_log
+from logmq.broker.queues.storing import state_log
 from logmq.errors import LockLost, PartitionUnreadable, Unavailable, UnknownTopic
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records.batches import Compression, header_at, with_body, with_producer

@@ -9,8 +9,8 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_one_broker
 
 from logmq.broker.producing.batches import append_of
-from logmq.broker.queues import scanning
-from logmq.broker.queues.split import Split
+from logmq.broker.queues.messages import scanning
+from logmq.broker.queues.messages.split import Split
 from logmq.model import TopicPartition
 from logmq.records.batches import LOG_APPEND_TIME, Compression, header_at
 from logmq.records.compression import compress

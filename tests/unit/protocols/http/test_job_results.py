@@ -8,7 +8,7 @@ import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.queue_calls import QUEUE, counts, move, send, take, tell
 
-from logmq.broker.queues import queue
+from logmq.broker.queues.core import queue
 
 
 async def taken(http: HttpStage) -> str:

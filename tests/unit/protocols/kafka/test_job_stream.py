@@ -13,7 +13,7 @@ from tests.support.waiting import eventually, turns
 from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields, stage
 
 from logmq.api.kafka.link import framed
-from logmq.broker.queues import state_log
+from logmq.broker.queues.storing import state_log
 from logmq.config import Config
 from logmq.model import Format
 from logmq.security.rule_filter import EVERY_RULE

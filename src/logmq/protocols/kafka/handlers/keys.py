@@ -21,7 +21,7 @@ from logmq.security.access import Operation, ResourceType
 from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
 
 if TYPE_CHECKING:
-    from logmq.broker.queues.job_watcher import JobWatcher
+    from logmq.broker.queues.operations.job_watcher import JobWatcher
 
 R = TypeVar("R")
 
@@ -103,7 +103,7 @@ def _job_watcher_of(context: KafkaContext) -> JobWatcher:
     """The connection's watcher for jobs. It tells of news and of dropped watches through that for keys."""
     watchers = context.shared.job_watchers
     if context not in watchers:
-        from logmq.broker.queues.job_watcher import JobWatcher  # noqa: PLC0415 - it loads the queues
+        from logmq.broker.queues.operations.job_watcher import JobWatcher  # noqa: PLC0415 - it loads the queues
 
         keys = _watcher_of(context)
         watchers[context] = JobWatcher(context.broker.queues, keys.drop, keys.has_news)

@@ -1,0 +1,683 @@
+"""The queues in one partition of `__share_group_state`: loading, creating and deleting them, and serving workers.
+
+A queue is stored in the log before it is registered, and unregistered before it is removed from the log. So a queue
+that is only in the log was interrupted halfway or has outlived Meta, and one that is only in the registry has lost its
+state. The queue of a deleted topic leaves the log first, since only its entry proves that the topic was deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from itertools import groupby
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from logmq.broker.groups.reports import SHARE
+from logmq.broker.queue_registry import Registration
+from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
+from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.demand import Demand, Poll
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.gate.gate import Gate
+from logmq.broker.queues.serving.served import Handout, ServedQueue
+from logmq.broker.queues.state.changes import Created, Deleted, Paused, RequestsAnswered, SettingsCopied, Sought
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import SettingsCopy
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.broker.queues.tools import changing
+from logmq.broker.waiting import KeyedWaiters
+from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
+from logmq.errors import (
+    GroupHasMembers,
+    GroupInUse,
+    LogMQError,
+    NotCoordinator,
+    OffsetOutOfRange,
+    TooManyQueues,
+    Unavailable,
+    UnknownGroup,
+    UnknownQueue,
+    UnknownTopic,
+)
+from logmq.limits import QUEUE_COUNT_MAX
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.storage.prefetching import look_up_all
+from logmq.turns import in_turns, uninterrupted
+from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Cancellations, JobId, JobState, Outcome, Taken, TakeRequest
+
+_LETTERS_INTERVAL_S = 10.0
+"""How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
+_LOADED_PER_TURN = 10
+_SERVED_TURN = attrgetter("queue.served_turn")
+
+
+class QueueCoordinator:
+    """Loads, creates and deletes the queues of one partition, and serves their workers. Not thread-safe."""
+
+    def __init__(self, log: StateLog, context: QueueContext) -> None:
+        """The log must be loaded."""
+        self.log = log
+        self._context = context
+        self._logs = context.logs
+        self._registry = context.registry
+        self._queues: dict[tuple[str, str], ServedQueue] = {}
+        """By group and topic."""
+        self._gates: dict[str, Gate] = {}
+        """By group."""
+        self._is_loaded = False
+        self._changing = asyncio.Lock()
+        """Held while a queue is created, deleted or registered again."""
+        self._deleting: Collection[ServedQueue] = ()
+        """Workers that ask for one of these wait until it is gone."""
+        self._turn = 0
+        self._cancellation_waiters = KeyedWaiters[str, None]()
+        """By group."""
+
+    def __iter__(self) -> Iterator[ServedQueue]:
+        return iter([self._queues[key] for key in sorted(self._queues)])
+
+    async def start(self, registered: Mapping[tuple[str, str], Registration]) -> None:
+        """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
+        states = {(state.group, state.topic): state for state in self.log.queues.values()}
+        restored = await restore_settings(self._context, states.values(), registered) if self._logs.alone else ()
+        keys = in_turns(sorted({*states, *registered}), _LOADED_PER_TURN)
+        queues = [await self._load(key, states.get(key), registered.get(key)) async for key in keys]
+        # Only now, as the defaults of a group depend on all its entries.
+        async for state, recovery in in_turns(queues, _LOADED_PER_TURN):
+            queue = Queue(state, self.log, self._context, self.gate_of(state.group))
+            queue.awaits_topic, queue.counters.lost = recovery.awaits_topic, recovery.lost_count
+            for kind, problem in recovery.problems.items():
+                queue.report_problem(kind, problem)
+            if state.group in restored:
+                problem = "meta.sqlite did not have the group's latest settings; they were restored from the queue"
+                queue.report_problem("settings", problem)
+            served = self._queues[state.group, state.topic] = ServedQueue(queue)
+            if self._logs.alone:
+                async with served.dead_letters.lock:
+                    with suppress(LogMQError):
+                        await served.dead_letters.recover()
+                with suppress(LogMQError):  # `tidy` tries again
+                    await self._update_entry(served)
+
+        self._is_loaded = True
+        async for gate in in_turns(list(self._gates.values())):
+            gate.load()
+
+    def gate_of(self, group: str) -> Gate:
+        """The gate of a group that has a queue, or is about to."""
+        if group not in self._gates:
+            self._gates[group] = Gate(lambda: self.of_group(group) if self._is_loaded else [], self._context.clock)
+        return self._gates[group]
+
+    async def _load(
+        self, key: tuple[str, str], state: QueueState | None, entry: Registration | None
+    ) -> tuple[QueueState, Recovery]:
+        """Make the state of a queue, its entry and its topic agree."""
+        is_lost = entry is not None and (state is None or state.version < entry.version)
+        if entry is not None and is_lost:
+            state = await self._start_again(*key, state, entry)
+        assert state is not None
+        recovery = Recovery(state, self.log, self._context)
+        version = state.version
+        if is_lost or self.log.damage is not None:
+            cause = "is missing" if self.log.damage is None else f"is incomplete, since {self.log.damage}"
+            recovery.problems["state"] = f"finished jobs may run again: the queue's stored state {cause}"
+        await recovery.run(entry, self._next_version(version))
+        if state.version != version:  # before new messages get the offsets from which a cursor has moved back
+            with suppress(LogMQError):  # then the entry is newer than the stored state, which repeats jobs
+                await self.log.flush()
+        topic_id = 0 if recovery.awaits_topic else state.topic_id
+        if entry is None or (entry.version, entry.topic_id) != (state.version, topic_id):
+            sources = [one.kafka_only for one in (entry, state.settings) if one is not None]
+            await self._register(state, kafka_only=bool(sources) and all(sources), awaits_topic=recovery.awaits_topic)
+        return state, recovery
+
+    async def _start_again(
+        self, group: str, topic: str, old: QueueState | None, registration: Registration
+    ) -> QueueState:
+        starts = dict(registration.starts)
+        with suppress(LogMQError):  # then what has been deleted since is reported as lost
+            partitions = self._logs.topics.get(topic).partitions()
+            await self._logs.refresh_bounds(partitions)
+            for one in partitions:
+                starts[one.index] = max(starts.get(one.index, 0), self._logs.records.bounds(one).log_start_offset)
+        if old is not None:
+            self.log.change(Deleted(old.number))
+        state = self._add_state(group, topic, registration.topic_id, registration.version, starts)
+        if registration.is_paused:
+            self.log.change(Paused(state.number, is_paused=True))
+        return state
+
+    def close(self) -> None:
+        """Stop, because another broker leads the partition now, or this one is stopping."""
+        self.log.close()
+        for (group, _), served in self._queues.items():
+            served.close(NotCoordinator(group))
+        for gate in self._gates.values():
+            gate.stop()
+        self._cancellation_waiters.wake(list(self._cancellation_waiters.by_key))
+
+    # -- creating and deleting -----------------------------------------------------------------------------------------
+
+    def find(self, group: str, topic: str) -> ServedQueue:
+        """The queue of a group for a topic. Raises: UnknownQueue, UnknownTopic."""
+        served = self._queues.get((group, topic))
+        if served is None:
+            self._logs.topics.get(topic)
+            raise UnknownQueue(group, topic)
+        served.queue.topic()
+        return served
+
+    def of_group(self, group: str, topic: str | None = None) -> list[ServedQueue]:
+        """The queues of a group in the order of their topics, or only the one for `topic`."""
+        keys = [(group, one) for one in sorted([one for one in self._registry.of_group(group) if topic in (None, one)])]
+        return [self._queues[key] for key in keys if key in self._queues]
+
+    async def open(self, group: str, topic: str, *, is_kafka: bool) -> ServedQueue:
+        """The queue of a group for a topic, created if necessary.
+
+        Durability: when it returns. Raises: UnknownTopic, GroupInUse, TooManyQueues, DiskFull, Unavailable.
+        """
+        served = self._queues.get((group, topic))
+        if served is not None and served not in self._deleting and not self._is_stale(served):
+            registration = self._registry.of_group(group).get(topic)
+            if registration is not None and (is_kafka or not registration.kafka_only):
+                return served
+        return await uninterrupted(self._open(group, topic, is_kafka))
+
+    async def find_or_create(self, group: str, topic: str, *, is_kafka: bool = False) -> ServedQueue:
+        """As `open`, for an administrator: a queue that exists keeps its defaults."""
+        return await self.open(group, topic, is_kafka=is_kafka or topic in self._registry.of_group(group))
+
+    async def _open(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
+        await self._logs.topics.find(name)
+        await self._forget_if_stale(group, name)
+        async with self._changing:
+            served = self._queues.get((group, name))
+            if served is None:
+                return await self._create(group, name, is_kafka)
+            registration = self._registry.of_group(group).get(name)
+            if registration is None:  # an attempt to delete it has failed halfway
+                await self._register(served.queue.state, kafka_only=is_kafka)
+            elif registration.kafka_only and not is_kafka:
+                await self._registry.update(group, name, kafka_only=False)
+                await self._copy_settings(served.queue.state)
+            return served
+
+    async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
+        logs = self._logs
+        context = self._context
+        if len(self._registry) >= QUEUE_COUNT_MAX:
+            raise TooManyQueues(QUEUE_COUNT_MAX)
+        with suppress(UnknownGroup):
+            if (kind := (await context.report_group(group)).overview.type) != SHARE:
+                raise GroupInUse(group, kind)
+        if not logs.alone:  # the group's settings may have been changed a moment ago, at another broker
+            await logs.topics.refresh()
+            await context.group_settings.reload()
+        topic = logs.topics.get(name)
+        kafka_only = is_kafka and self._registry.is_kafka_only(group)
+        settings = queue_settings(context.group_settings.own(group), context.config, kafka_only=kafka_only)
+        starts = await self._starts(topic, settings)
+        state = self._add_state(group, name, topic.id, self._next_version(0), starts)
+        if (copy := self._new_copy(state, kafka_only=is_kafka)) is not None:
+            self._store_copy(state, copy)
+        try:
+            await self.log.flush()
+            await self._register(state, kafka_only=is_kafka, is_limited=context.config.authentication == "required")
+        except LogMQError:
+            self.log.change(Deleted(state.number))
+            raise
+        if self.log.is_closed:
+            raise NotCoordinator(group)
+        served = self._queues[group, name] = ServedQueue(
+            Queue(state, self.log, self._context, self.gate_of(state.group))
+        )
+        with suppress(LogMQError):  # it is tried again before the first letter
+            await served.dead_letters.choose_name()
+        return served
+
+    async def lift_limit(self, group: str, topic: str) -> None:
+        """See `Queues.lift_limit`."""
+        async with self._changing:
+            if self._registry.is_limited(group, topic):
+                await self._registry.update(group, topic, is_limited=False)
+
+    async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """See `Queues.set_paused`."""
+        served = self.find(group, topic)
+        async with self._changing:
+            served.queue.topic()
+            served.queue.set_paused(is_paused)
+            await self.log.flush()
+            await self._registry.update(group, topic, is_paused=is_paused)
+
+    async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
+        """Where a new queue starts in each partition."""
+        await self._logs.refresh_bounds(topic.partitions())
+
+        async def start_of(partition: TopicPartition) -> int:
+            bounds = self._logs.records.bounds(partition)
+            offset = -1
+            if settings.start == "earliest":
+                offset = bounds.log_start_offset
+            elif settings.start != "latest":
+                time_ms = self._context.clock.now_ms() - start_age_ms(settings.start)
+                offset, _ = await self._logs.find_timestamp(partition, max(0, time_ms))
+            end = bounds.high_watermark if settings.reads_uncommitted else bounds.last_stable_offset
+            return end if offset < 0 else max(offset, bounds.log_start_offset)
+
+        return dict(enumerate(await look_up_all(self._logs.records, topic.partitions(), start_of)))
+
+    def _add_state(self, group: str, topic: str, topic_id: int, version: int, starts: Mapping[int, int]) -> QueueState:
+        number = self.log.next_number()
+        self.log.change(Created(number, group, topic, topic_id, version))
+        for index, offset in starts.items():
+            self.log.change(Sought(number, index, offset, version))
+        return self.log.queues[number]
+
+    def _next_version(self, version: int) -> int:
+        return max(version + 1, self._context.clock.now_ms())
+
+    async def _register(
+        self, state: QueueState, *, kafka_only: bool, awaits_topic: bool = False, is_limited: bool = False
+    ) -> None:
+        """Store the entry of a queue. `is_limited` is only for a new entry."""
+        old = self._registry.of_group(state.group).get(state.topic) or Registration(0, 0, is_limited=is_limited)
+        entry = replace(
+            old,
+            topic_id=0 if awaits_topic else state.topic_id,
+            version=state.version,
+            kafka_only=kafka_only,
+            is_paused=state.is_paused,
+            starts={index: start for index, jobs in state.partitions.items() if (start := jobs.start_offset())},
+            settings_version=max(old.settings_version, 0 if state.settings is None else state.settings.version),
+        )
+        await self._registry.set(state.group, state.topic, entry)
+
+    async def delete(self, group: str, topic: str | None) -> None:
+        """Delete one queue of a group, or all. Durability: when it returns. Raises: GroupHasMembers, Unavailable."""
+        async with self._changing:
+            chosen = self.of_group(group, topic)
+            if topic is not None and not chosen:
+                chosen = [self.find(group, topic)]
+            for served in chosen:
+                self._check_idle(served)
+            self._deleting = set(chosen)
+            try:
+                for served in chosen:
+                    async with served.results.deleting():
+                        await self._unregister(served)
+                        served.close(UnknownQueue(group, served.queue.state.topic))
+                    self.log.change(Deleted(served.queue.state.number))
+                    await self.log.flush()
+            finally:
+                self._deleting = ()
+
+    async def _unregister(self, served: ServedQueue) -> None:
+        state = served.queue.state
+        await self._registry.set(state.group, state.topic, None)
+        del self._queues[state.group, state.topic]
+        if not self._registry.of_group(state.group):
+            self._gates.pop(state.group)
+
+    def _check_idle(self, served: ServedQueue) -> None:
+        """Raises: GroupHasMembers."""
+        queue = served.queue
+        queue.advance()
+        if not self._is_stale(served) and (
+            queue.take_count or any(one.running for one in queue.state.partitions.values())
+        ):
+            raise GroupHasMembers(queue.state.group)
+
+    def _is_stale(self, served: ServedQueue) -> bool:
+        """Whether its topic has been deleted, as far as this broker knows."""
+        try:
+            return self._logs.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
+        except UnknownTopic:
+            return not served.queue.awaits_topic
+
+    async def _forget_if_stale(self, group: str, topic: str) -> None:
+        served = self._queues.get((group, topic))
+        if served is not None and self._is_stale(served):
+            await self._logs.topics.refresh()
+            async with self._changing:
+                if self._queues.get((group, topic)) is served and self._is_stale(served):
+                    async with served.results.deleting():
+                        served.close(UnknownTopic(topic))
+                    self.log.change(Deleted(served.queue.state.number))
+                    await self.log.flush()
+                    await self._unregister(served)
+
+    async def seek(self, group: str, name: str, offsets: Mapping[int, int], *, is_kafka: bool) -> None:
+        """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
+
+        Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
+        """
+        partitions = [TopicPartition(name, index) for index in offsets]
+        await self._logs.topics.find(name)
+        for partition in partitions:
+            await self._logs.topics.find_partition(partition)
+        await self._logs.refresh_bounds(partitions)
+        for partition in partitions:
+            bounds = self._logs.records.bounds(partition)
+            if not 0 <= offsets[partition.index] <= bounds.high_watermark:
+                raise OffsetOutOfRange(offsets[partition.index], bounds.log_start_offset, bounds.high_watermark)
+        served = await self.find_or_create(group, name, is_kafka=is_kafka)
+        state = served.queue.state
+        async with self._changing, served.intake.lock, served.dead_letters.lock:
+            served.queue.topic()
+            self._check_idle(served)
+            version = self._next_version(state.version)
+            for partition in partitions:
+                start = max(offsets[partition.index], self._logs.records.bounds(partition).log_start_offset)
+                served.queue.apply(Sought(state.number, partition.index, start, version))
+            served.intake.restart()
+            await self.log.flush()
+            await self._register(state, kafka_only=self._registry.of_group(group)[name].kafka_only)
+
+    async def tidy(self, topic: str | None) -> None:
+        """See `Queues.tidy`. To be called every second or so."""
+        keys = [key for key, served in self._queues.items() if topic is None or served.queue.state.uses(topic)]
+        oldest_child_ms = cache(Gate.oldest_child_ms)  # once for each group, since it looks at all its queues
+        async for key in in_turns(keys):
+            with suppress(LogMQError):  # the next round tries again
+                await self._forget_if_stale(*key)
+                served = self.find(*key)
+                served.queue.advance()
+                served.queue.forget_old_endings()
+                served.queue.wake_job_waiters()
+                served.history.sample(served.queue.counters, self._context.clock.now_ms())
+                served.intake.tidy()
+                served.uuids.tidy()
+                if await served.damage.recheck():
+                    served.intake.restart()
+                await self.gate_of(key[0]).reclaim_keys(served.queue)
+                child_ms = oldest_child_ms(self.gate_of(key[0]))
+                is_due = self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S
+                if topic is not None or is_due or (child_ms != NEVER and served.results.lacks_hold):
+                    served.tidied_s = self._context.clock.monotonic()
+                    await served.dead_letters.choose_name()
+                    await served.dead_letters.forget_deleted()
+                    served.dead_letters.lookup.report()
+                    await served.results.keep_for(child_ms)
+                    await self._update_entry(served)
+                    await served.results.adopt_retention()
+
+    # -- what Meta and the state know of each other --------------------------------------------------------------------
+
+    async def copy_settings(self, group: str) -> None:
+        """Store a group's settings with its queues. If that fails, `tidy` tries again."""
+        with suppress(LogMQError):
+            for served in self.of_group(group):
+                await self._update_entry(served)
+            await self.log.flush()
+
+    async def _update_entry(self, served: ServedQueue) -> None:
+        """Bring the copy of the settings and the hold on dead letters up to date. Raises: DiskFull, Unavailable."""
+        state = served.queue.state
+        async with self._changing:
+            entry = self._registry.of_group(state.group).get(state.topic)
+            if entry is not None and served.queue.closed is None:
+                served.queue.advance()
+                letters = served.dead_letters.needed(with_dead=bool(served.retry_count))
+                if not entry.is_limited and served.queue.settings.holds_retention:
+                    letters |= served.results.hold
+                if letters != entry.letters:
+                    await self._registry.update(state.group, state.topic, letters=letters)
+                await self._copy_settings(state)
+
+    async def _copy_settings(self, state: QueueState) -> None:
+        """The entry gets the new version first, so the copy is newer than it only if Meta has gone back in time."""
+        entry = self._registry.of_group(state.group)[state.topic]
+        if (copy := self._new_copy(state, kafka_only=entry.kafka_only)) is not None:
+            await self._registry.update(state.group, state.topic, settings_version=copy.version)
+            self._store_copy(state, copy)
+
+    def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
+        """None if the queue's copy is up to date. A cluster needs none, as it cannot lose Meta alone."""
+        old = state.settings
+        values = dict(self._context.group_settings.own(state.group))
+        if not self._logs.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
+            return None
+        known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
+        return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, *known, 0)))
+
+    def _store_copy(self, state: QueueState, copy: SettingsCopy) -> None:
+        self.log.change(SettingsCopied(state.number, copy))
+
+    # -- retrying and cancelling ---------------------------------------------------------------------------------------
+
+    async def retry(
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: Collection[JobState],
+        request_id: str,
+        *,
+        skips_others: bool = False,
+    ) -> int:
+        """See `Queues.retry`. The dead letters are held first, as they may have to stand in for their jobs."""
+        served = self.find(group, topic)
+        served.retry_count += JobState.DEAD in states
+        try:
+            await self._update_entry(served)
+            return await self._once(served, request_id, partial(changing.retry, served, ids, states, skips_others))
+        finally:
+            served.retry_count -= JobState.DEAD in states
+
+    async def cancel(
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: Collection[JobState],
+        request_id: str,
+        *,
+        skips_others: bool = False,
+    ) -> int:
+        """See `Queues.cancel`."""
+        served = await self.find_or_create(group, topic)
+        try:
+            return await self._once(served, request_id, partial(changing.cancel, served, ids, states, skips_others))
+        finally:
+            if JobState.RUNNING in states:
+                self._cancellation_waiters.wake([group])
+
+    async def cancellations(self, group: str, worker: str, version: int, wait_ms: int) -> Cancellations:
+        """See `WorkerOperations.cancellations`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + wait_ms / 1000
+        while (found := self._cancellations(group, worker)).version == version:
+            with self._cancellation_waiters.waiting([group]) as woken:
+                await asyncio.wait([woken], timeout=deadline - loop.time())
+            if not woken.done():
+                break
+        if found.jobs:
+            await self.log.flush()
+        return found
+
+    def _cancellations(self, group: str, worker: str) -> Cancellations:
+        """Raises: NotCoordinator."""
+        if self.log.is_closed:
+            raise NotCoordinator(group)
+        jobs = [job for served in self.of_group(group) for job in served.queue.cancelled.held_by(worker)]
+        return Cancellations(jobs, sum([hash((job.token, job.offset)) for job in jobs]) % (1 << 63))
+
+    async def _once(self, served: ServedQueue, request_id: str, change: Callable[[], Awaitable[int]]) -> int:
+        """Change jobs and store their number, unless an earlier request with this id has done so."""
+        state = served.queue.state
+        async with served.requests_lock:  # a repeated request may arrive while the first is in progress
+            if (count := state.results.get(request_id)) is None:
+                count = await change()
+                if request_id:
+                    served.queue.apply(RequestsAnswered(state.number, {request_id: count}))
+        await self.log.flush()
+        return count
+
+    # -- workers -------------------------------------------------------------------------------------------------------
+
+    async def take(self, group: str, request: TakeRequest) -> list[Taken]:
+        """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + request.wait_ms / 1000
+        if request.names_unanswered:
+            self.return_unanswered(group, request.topics, request.unanswered_ids())
+        while True:
+            queues: list[ServedQueue] = []
+            try:
+                for topic in request.topics:
+                    served = await self.open(group, topic, is_kafka=request.is_kafka)
+                    served.queue.take_count += 1
+                    queues.append(served)
+                taken = await self._take_ready(queues, request)
+                if taken or loop.time() >= deadline:
+                    return taken
+                poll = await self._poll(group, queues, request, deadline - loop.time())
+                if poll.is_over:
+                    return poll.taken
+            except BaseException:
+                for served in queues:
+                    served.queue.wake()  # it may have been woken for a job that it will not take
+                raise
+            finally:
+                for served in queues:
+                    served.queue.take_count -= 1
+
+    async def _poll(self, group: str, queues: list[ServedQueue], request: TakeRequest, timeout_s: float) -> Poll:
+        """Wait until the request has received jobs, its time is over, or there may be a job for it to take."""
+        poll = Poll(request)
+        timer = asyncio.get_running_loop().call_later(timeout_s, poll.time_out)
+        try:
+            await poll.wait(queues)
+        except asyncio.CancelledError:
+            for taken in poll.taken:
+                self._apply(group, "", taken.returned(), [])
+            raise
+        finally:
+            timer.cancel()
+        if poll.is_over:
+            for served in queues:
+                served.queue.wake()  # it may also have been woken for a job that it will not take
+        return poll
+
+    async def wait_for_jobs(self, group: str, demand: Demand) -> None:
+        """See `WorkerOperations.wait_for_jobs`."""
+        queues = [self.find(group, topic) for topic in demand.request.topics]
+        for served in queues:
+            served.queue.take_count += 1
+            if not demand.credit:
+                served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
+        try:
+            await demand.wait(queues)
+        except asyncio.CancelledError:
+            for served in queues:
+                served.queue.wake()  # it may have been woken for a job that it will not take
+            raise
+        finally:
+            for served in queues:
+                served.queue.take_count -= 1
+
+    def return_unanswered(self, group: str, topics: Collection[str], request_ids: Sequence[range]) -> None:
+        """Give back the jobs of these requests, whose answers never reached their worker."""
+        for served in self.of_group(group):
+            if served.queue.state.topic in topics:
+                served.queue.return_unanswered(request_ids)
+                served.queue.wake()
+
+    async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
+        """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
+        handout = Handout(request)
+        needs_commit = not self._logs.alone
+        try:
+            for served in sorted(queues, key=_SERVED_TURN) if len(queues) > 1 else queues:
+                if handout.is_full:
+                    break
+                count = len(handout.taken)
+                await served.take(handout)
+                needs_commit |= served.queue.settings.is_ordered
+                if len(handout.taken) > count:
+                    needs_commit |= served.queue.has_conditions(handout.taken[count:])
+                    served.queue.served_turn = self._turn = self._turn + 1
+            if handout.failure is not None and not handout.taken:
+                raise handout.failure
+            # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the
+            # end of a key's previous job must be durable before the next one starts. So must be whatever has released a
+            # job from the gate.
+            # A worker names its unanswered takes only until it gets a response, so a crash must not undo their return.
+            if (handout.taken and needs_commit) or request.names_unanswered:
+                await self.log.flush()
+        except BaseException as error:
+            handout.give_back()
+            if handout.locks and isinstance(error, NotCoordinator):  # the next coordinator may load these locks
+                raise Unavailable("the queue moved to another broker while jobs were being taken") from error
+            raise
+        for served in queues:
+            served.queue.wake()
+        return handout.taken
+
+    async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
+        """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
+        failing: list[ServedQueue] = []
+        errors = self.apply(group, worker, acks, failing)
+        await self.store(failing)
+        return errors
+
+    def apply(
+        self, group: str, worker: str, acks: Sequence[Ack], failing: list[ServedQueue]
+    ) -> list[LogMQError | None]:
+        """The same in memory only. The queues in which they make dead letters are added to `failing`."""
+        if len(acks) == 1:
+            return [self._apply(group, worker, acks[0], failing)]
+        errors: list[LogMQError | None] = []
+        for _, run in groupby(acks, key=LOCK_AND_OUTCOME):
+            alike = list(run)
+            if (merged := _merged(alike)) is not None and self._apply(group, worker, merged, failing) is None:
+                errors += [None] * len(alike)
+            else:
+                errors += [self._apply(group, worker, ack, failing) for ack in alike]
+        return errors
+
+    async def store(self, failing: list[ServedQueue]) -> None:
+        """Wait until acknowledgements are durable, and their dead letters are stored. Raises: Unavailable."""
+        await self.log.flush()  # also for a refusal: a client may take "already finished" for a confirmation
+        for served in failing:
+            await served.dead_letters.wait()
+
+    def has_backlog(self, group: str, topics: Collection[str]) -> bool:
+        """Whether any of these queues may have jobs for a worker."""
+        for topic in topics:
+            served = self._queues.get((group, topic))
+            if served is None or not served.intake.is_at_end or served.queue.ready_count(None):
+                return True
+        return False
+
+    def _apply(self, group: str, worker: str, ack: Ack, failing: list[ServedQueue]) -> LogMQError | None:
+        """Apply all of an acknowledgement or none. If it makes dead letters, its queue is added to `failing`."""
+        try:
+            served = self.find(group, ack.topic)
+            served.queue.advance()
+            dead_before = served.queue.counters.dead
+            acknowledgements.acknowledge(served.queue, worker, ack)
+        except LogMQError as error:
+            return error
+        if served.queue.counters.dead > dead_before:
+            failing.append(served)
+        return None
+
+
+def _merged(alike: list[Ack]) -> Ack | None:
+    """One acknowledgement in place of several, if they finish different jobs and have no results."""
+    if len(alike) == 1 or alike[0].outcome is not Outcome.DONE or [ack for ack in alike if ack.json is not None]:
+        return None
+    offsets = [offset for ack in alike for offset in ack.offsets]
+    if len(set(offsets)) < len(offsets):
+        return None
+    return replace(alike[0], offsets=offsets)

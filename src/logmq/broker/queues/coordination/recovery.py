@@ -1,0 +1,128 @@
+"""Fits the stored state of a queue to Meta and to its topic, whose files may be lost or from another moment.
+
+The rule is that of G10: in doubt, jobs are repeated rather than skipped, and the queue reports it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+from logmq.broker.queue_registry import Registration
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.state.changes import Sought
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Anchor, SettingsCopy
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.broker.topics import may_have_had_id
+from logmq.errors import LogMQError, UnknownTopic
+from logmq.log_relay import logger
+from logmq.model import Bounds, TopicMetadata, TopicPartition
+
+_log = logger(__name__)
+
+
+async def restore_settings(
+    context: QueueContext, states: Collection[QueueState], registered: Mapping[tuple[str, str], Registration]
+) -> set[str]:
+    """Give groups the settings back that Meta has lost, and return their names. Raises: DiskFull, Unavailable."""
+    known: dict[str, int] = {}
+    for (group, _), registration in registered.items():
+        known[group] = max(known.get(group, 0), registration.settings_version)
+    newer: dict[str, SettingsCopy] = {}
+    for state in states:
+        if state.settings is None and (state.group, state.topic) not in registered:
+            _log.warning("a queue was not registered; check its group's settings", extra={"group": state.group})
+        elif state.settings is not None and state.settings.version > known.get(state.group, 0):
+            known[state.group], newer[state.group] = state.settings.version, state.settings
+    settings = context.group_settings
+    restored = {group for group, copy in newer.items() if copy.values != settings.own(group)}
+    for group in sorted(restored):
+        await settings.restore(group, newer[group].values)
+    return restored
+
+
+class Recovery:
+    """The checks of one queue that has just been loaded and is not served yet."""
+
+    def __init__(self, state: QueueState, log: StateLog, context: QueueContext) -> None:
+        self.problems: dict[str, str] = {}
+        self.lost_count = 0
+        """The offsets that the queue had read and the topic no longer has."""
+        self.awaits_topic = False
+        """Whether the topic is missing although it is not known to be deleted."""
+        self._state = state
+        self._log = log
+        self._context = context
+        self._logs = context.logs
+
+    async def run(self, registration: Registration | None, version: int) -> None:
+        """Make the state fit. It gets this `version` if a cursor has to move back."""
+        state = self._state
+        # Meta has known the topic if it has the queue. Then a topic that is gone was deleted.
+        is_known = not self._logs.alone or (registration is not None and registration.topic_id == state.topic_id)
+        try:
+            topic = self._logs.topics.get(state.topic)
+        except UnknownTopic:
+            if not is_known:
+                self.awaits_topic = True
+                self.problems["topic"] = (
+                    "the topic's files are missing; put them back and restart the broker, or delete the queue"
+                )
+            return
+        has_new_id = topic.id != state.topic_id
+        if has_new_id and (is_known or not may_have_had_id(topic, state.topic_id)):
+            return
+        with suppress(LogMQError):  # a partition of a cluster may have no leader
+            await self._logs.refresh_bounds(topic.partitions())
+            for index in list(state.partitions):
+                await self._check_partition(topic, index, version, has_new_id=has_new_id)
+        if has_new_id:
+            state.topic_id = topic.id
+            self._log.rewrite()
+            self.problems["topic"] = "meta.sqlite was lost or replaced; the queue continues with the topic's files"
+
+    async def _check_partition(self, topic: TopicMetadata, index: int, version: int, *, has_new_id: bool) -> None:
+        """Move the cursor back to before the first message that may not be the one that the queue has read there."""
+        jobs = self._state.partitions[index]
+        is_missing = index >= topic.partition_count
+        bounds = Bounds(0, 0, 0, 0) if is_missing else self._logs.records.bounds(TopicPartition(topic.name, index))
+        start = bounds.log_start_offset
+        end = bounds.high_watermark
+        # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
+        anchors = [one for one in jobs.anchors if start <= one.offset < end and self._logs.alone]
+        matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
+        differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
+        confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
+        offset = min(jobs.cursor, end)
+        if jobs.stretches and jobs.stretches[-1].end > end:  # other messages will get these offsets
+            jobs.stretches = []
+            self._log.rewrite()
+        if jobs.cursor > end:
+            self.lost_count += jobs.cursor - end
+            self.problems["messages"] = (
+                f"the messages of up to {jobs.cursor - end} jobs are missing: partition {index} ends at offset {end},"
+                f" not {jobs.cursor}"
+            )
+        if differs_at < end or (has_new_id and jobs.cursor > end and jobs.anchors and not confirmed):
+            offset = min(confirmed, default=start)
+            self.problems["replaced"] = (
+                f"finished jobs may run again: partition {index} does not have the messages that the queue has read,"
+                f" so it is read again from offset {offset}"
+            )
+        if offset < jobs.cursor:
+            self._log.change(Sought(self._state.number, index, offset, version, keeps_earlier=True))
+        if is_missing:
+            del self._state.partitions[index]
+            self._log.rewrite()
+
+    async def _matches(self, topic: TopicMetadata, index: int, anchor: Anchor) -> bool | None:
+        """Whether the topic still has the same message there; None if that cannot be told."""
+        try:
+            window = await self._context.reader.read(topic, index, anchor.offset, 1, uncommitted=True)
+        except LogMQError:
+            return None
+        if not window.offsets:
+            return False
+        found = window.anchor(0)
+        return None if found is None else found == anchor

@@ -1,0 +1,164 @@
+"""Applies a worker's acknowledgement to a queue, or says why the worker no longer holds the job."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from logmq.broker.queues.core.queue import TOKEN_MIN, Queue, shortened
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.values import JobEnd, Lock
+from logmq.errors import (
+    InvalidJobRequest,
+    JobFinished,
+    JobFinishedElsewhere,
+    LockLost,
+    LogMQError,
+    UnknownJob,
+    WrongJobState,
+)
+from logmq.model import TopicPartition
+from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
+
+
+def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
+    """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest.
+
+    PROGRESS raises WrongJobState for a job that was cancelled. DONE with a result may raise Throttled.
+    """
+    if ack.outcome is Outcome.PROGRESS:
+        _note_progress(queue, worker, ack)
+        return
+    if ack.token and queue.state.endings and _is_repeated(queue, ack):
+        return
+    held = _held(queue, worker, ack)
+    if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
+        raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
+    now_ms = queue.context.clock.now_ms()
+    for lock, offsets in held.items():
+        if ack.outcome is Outcome.DONE:
+            result = None if ack.json is None else queue.result_of(lock, offsets[0], ack.json)
+            queue.count_attempts(lock, len(offsets), now_ms)
+            is_any_cancelled = queue.state.partitions[lock.partition].cancellations.count
+            done = queue.drop_cancelled(lock, offsets) if is_any_cancelled else offsets
+            ends = [result] if result is not None and done else queue.records.of_attempts(lock, done, "done")
+            queue.finish(lock.partition, done, ends, "done")
+        elif ack.outcome is Outcome.RETRY:
+            queue.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
+            queue.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
+        elif ack.outcome is Outcome.REJECT:
+            queue.count_attempts(lock, len(offsets), now_ms)
+            if rejected := queue.drop_cancelled(lock, offsets):
+                queue.fail(lock, rejected, ack.reason or "rejected by the worker")
+            queue.note_ending(lock, offsets, ack.outcome)
+        elif ack.outcome is Outcome.EXTEND:
+            queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
+        else:
+            queue.give_back(lock, offsets, ack.duration_ms, ack.reason)
+            queue.note_ending(lock, offsets, ack.outcome if ack.token else None)
+    queue.wake()
+
+
+def release_worker(
+    queue: Queue, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None, token_max: int = NEVER
+) -> None:
+    """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
+    topic = queue.state.topic
+    reason = f"worker {worker} left without finishing it"
+    for lock in queue.state.locks():
+        offsets = lock.by_worker().get(worker)
+        if offsets and lock.token <= token_max and (partitions is None or (topic, lock.partition) in partitions):
+            acknowledge(queue, worker, Ack(topic, lock.partition, offsets, outcome, reason=reason))
+
+
+def note_runs(queue: Queue, report: RunReport) -> None:
+    """Store the records of those runs in a report that belong to acknowledged jobs of this queue."""
+    shift_ms = queue.context.clock.now_ms() - report.now_ms  # from the worker's clock to the broker's
+    ends = []
+    for run in report.runs:
+        if _was_acknowledged(queue, run):
+            finished_ms = min(run.finished_ms, report.now_ms)
+            started_ms = min(run.started_ms, finished_ms)
+            end = JobEnd(
+                partition=run.receipt.partition,
+                offsets=[run.receipt.offset],
+                outcome=run.outcome,
+                attempts=run.attempt,
+                started_ms=max(0, started_ms + shift_ms),
+                worker=report.worker,
+                error=shortened(run.error, 1),
+                reported_finish_ms=max(0, finished_ms + shift_ms),
+            )
+            ends.append(end)
+    queue.records.note_runs(ends)
+
+
+def _was_acknowledged(queue: Queue, run: Run) -> bool:
+    """After a loss of data, the id may be that of another job. The queue then does not know the token."""
+    partition, offset, token = run.receipt
+    jobs = queue.state.partitions.get(partition)
+    if run.topic != queue.state.topic or jobs is None or not queue.state.has_had_token(token):
+        return False
+    is_finished = offset >= 0 and jobs.has_read(offset) and jobs.state_of(offset) is None
+    return is_finished and JobId(partition, offset) not in queue.cancelled
+
+
+def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
+    for offset in ack.offsets:
+        if (id := JobId(ack.partition, offset)) in queue.cancelled:
+            raise WrongJobState(f"job {id} of topic {queue.state.topic}", "cancelled", "continued")
+    for lock, offsets in _held(queue, worker, ack).items():
+        if ack.json is not None:
+            queue.progress.set(JobId(lock.partition, offsets[0]), lock.token, ack.json)
+
+
+def _is_repeated(queue: Queue, ack: Ack) -> bool:
+    """Whether the same RETRY, REJECT or RETURN has been applied before."""
+    endings = (queue.state.endings.get((ack.token, offset)) for offset in ack.offsets)
+    return all(ending is not None and ending.outcome is ack.outcome for ending in endings)
+
+
+def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
+    """The jobs of an acknowledgement by their locks. Raises: as `acknowledge`."""
+    jobs = queue.state.partitions.get(ack.partition) or PartitionState()
+    held: dict[Lock, list[int]] = {}
+    offsets = set(ack.offsets)
+    for offset in sorted(offsets):
+        if offset not in offsets:
+            continue
+        lock = jobs.running.get(offset)
+        if lock is None or (lock.token != ack.token if ack.token else lock.workers.get(offset, lock.worker) != worker):
+            raise _refusal(queue, jobs, JobId(ack.partition, offset), ack.token)
+        held[lock] = sorted(
+            lock.attempts.keys() & offsets if ack.token else offsets.intersection(lock.by_worker()[worker])
+        )
+        offsets.difference_update(held[lock])
+        if not offsets:
+            break
+    return held
+
+
+def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
+    if token >= TOKEN_MIN and not queue.state.has_had_token(token):
+        return unknown_attempt(queue.state.topic, id)
+    job = f"job {id} of topic {queue.state.topic}"
+    state = jobs.state_of(id.offset)
+    if state is JobState.RUNNING:
+        return LockLost(job, "the job has been handed out again since")
+    if state is JobState.DEAD:
+        return LockLost(job, "the job is a dead letter now")
+    entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
+    if entry is not None and entry[2]:
+        return LockLost(job, "the job is waiting for its next attempt")
+    if entry is None and jobs.has_read(id.offset):
+        if (token, id.offset) in queue.state.endings:
+            return JobFinishedElsewhere(job)
+        return JobFinished(job)
+    return UnknownJob(f"{job} has not been handed out to a worker of group {queue.state.group}")
+
+
+def unknown_attempt(topic: str, id: JobId) -> LockLost:
+    """The refusal of a receipt that a broker may have given out, but of which this one has no record."""
+    causes = "it has crashed just after handing the job out or has been restored, or the group or topic is wrong"
+    consequence = f"the broker has no record of this attempt: {causes}"
+    return LockLost(f"job {id} of topic {topic}", consequence)

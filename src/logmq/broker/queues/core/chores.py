@@ -1,0 +1,57 @@
+"""Background work whose failure is noticed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from logmq.limits import QUEUE_RETRY_S
+from logmq.log_relay import logger
+from logmq.problems import ProblemKind, Problems
+
+_log = logger(__name__)
+
+
+class Chore:
+    """Work that runs once at a time. If it raises, that is logged and shown as a problem, and it runs again.
+
+    The work itself handles the errors that it expects. Not thread-safe.
+    """
+
+    def __init__(self, name: str, work: Callable[[], Awaitable[None]], problems: Problems) -> None:
+        """`name` says what the work does, as in "moving results"."""
+        self._name = name
+        self._work = work
+        self._problems = problems
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it was started and has not ended."""
+        return self._task is not None
+
+    def start(self) -> None:
+        """Run the work, unless it is running."""
+        if self._task is None:
+            self._task = asyncio.ensure_future(self._run())
+
+    def cancel(self) -> None:
+        """Stop the work. It can be started again."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    async def _run(self) -> None:
+        has_failed = False
+        while True:
+            try:
+                await self._work()
+                break
+            except Exception as error:
+                message = f"{self._name} has failed and is being retried; please report this bug: {error!r}"
+                if not has_failed:
+                    _log.exception("%s", message)
+                has_failed = True
+                self._problems.report(ProblemKind.QUEUE, message, self._name)
+            await asyncio.sleep(QUEUE_RETRY_S)
+        self._task = None

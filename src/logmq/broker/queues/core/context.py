@@ -1,0 +1,50 @@
+"""All that the queues use of the rest of the broker, and what they share among themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct, field
+
+from logmq.broker.groups.reports import GroupReport
+from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.queues.core.index_tables import IndexTables
+from logmq.broker.queues.core.progress import ProgressBudget
+from logmq.broker.queues.core.users import QueueUsers
+from logmq.broker.queues.messages.arrivals import TopicEnds
+from logmq.broker.queues.messages.reading import JobReader
+from logmq.broker.topic_logs import TopicLogs
+from logmq.clock import Clock
+from logmq.config import Config
+from logmq.config.groups import QueueSettings
+
+
+class QueueServices(Struct, frozen=True):
+    """What the broker provides to its queues."""
+
+    logs: TopicLogs
+    registry: QueueRegistry
+    group_settings: GroupSettings
+    config: Config
+    clock: Clock
+    report_group: Callable[[str], Awaitable[GroupReport]]
+    """Describes a group of any type. Raises: UnknownGroup."""
+    new_producer_id: Callable[[], Awaitable[int]]
+    users: Callable[[], QueueUsers | None]
+    """Returns None until the users have been loaded."""
+    drop_topic: Callable[[str], Awaitable[None]]
+    """Deletes a topic and its committed offsets, but does not wait for its queues. Raises: as `Topics.drop`."""
+
+
+class QueueContext(QueueServices, frozen=True):
+    """The services, and what the queues of one broker share."""
+
+    reader: JobReader
+    ends: TopicEnds
+    settings_of: Callable[[str, str], QueueSettings]
+    """Takes a group and a topic."""
+    index_tables: IndexTables = field(default_factory=IndexTables)
+    progress_budget: ProgressBudget = field(default_factory=ProgressBudget)
+    task_name_counts: dict[object, int] = field(default_factory=dict)
+    """How many tasks the `TaskCounts` of each queue counts by name."""

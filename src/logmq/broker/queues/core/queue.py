@@ -1,0 +1,791 @@
+"""One queue at work: it locks jobs for workers, ends their attempts, and moves jobs on as time passes.
+
+Every decision is made and applied without an `await` in between. Locks expire by the monotonic clock, so setting the
+date does not affect them; due times are dates.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
+from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.counts import counters_of
+from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.owner import StateOwner
+from logmq.broker.queues.core.progress import QueueProgress
+from logmq.broker.queues.core.rate import StartRate
+from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX, Recorder
+from logmq.broker.queues.messages.arrivals import Arrival
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.changes import (
+    AttemptsEnded,
+    Buried,
+    DeadlinesMoved,
+    Failed,
+    Finished,
+    Locked,
+    MessagesRead,
+    Paused,
+    Purged,
+    Requeued,
+    Sought,
+)
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, pack_run, packed_offsets
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock, Range
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.broker.waiting import KeyedWaiters
+from logmq.errors import LogMQError, Throttled, UnknownTopic
+from logmq.limits import (
+    JOB_ENDINGS_KEPT_MAX,
+    JOB_ENDINGS_KEPT_MS,
+    JOB_REASON_SIZE_MAX,
+    JOB_REASON_SIZE_MIN,
+    JOB_REASONS_SIZE,
+    JOB_RESULT_SIZE_MAX,
+    JOB_RESULTS_UNMOVED_SIZE,
+    JOB_SNOOZE_REASONS_KEPT_MAX,
+    JOBS_FAILED_MAX,
+    KIB,
+)
+from logmq.log_relay import logger
+from logmq.model import TopicMetadata
+from logmq.problems import ProblemKind
+from logmq.sources import RANDOM
+from logmq.wire.jobs import JOB_BUCKETS_S, JobId, JobState, Outcome, Taken, TakeRequest
+from logmq.wire.retries import RetryPolicy, retry_after
+
+_log = logger(__name__)
+
+TOKEN_MIN = 1 << 36
+"""Each time a queue is loaded, its tokens continue at a random number above this, whatever state was restored."""
+
+JOBS_PER_STEP = 2_000
+"""Jobs that are moved before other clients get their turn, in some 10 ms."""
+
+_TIMER_MAX_S = 1.0
+"""A queue with delayed jobs looks at the date at least this often, since it may be set."""
+_TIMER_MIN_S = 0.005
+_SWEEP_PAUSE_S = 0.05
+"""The shortest time between two searches for expired locks, which look at all running jobs."""
+_BLOCK_WEIGHT = 16
+"""Searching a block of delayed jobs takes as long as making this many jobs ready."""
+_LOCK_WEIGHT = 10
+"""Ending a lock takes as long as retrying this many of its jobs."""
+_SUSPECT_ATTEMPTS = 2
+_LASTING_PROBLEMS = frozenset({"damage", "dead letters", "lost letters", "results", "conditions"})
+"""These end when their cause is removed. The others tell of something that has happened, and stay until a restart."""
+_RESULT_RETRY_MS = 1_000
+_DEADLINE_RECHECK_MS = 1_000
+"""A job that is running at its deadline may still be given back."""
+_ACK_OVERHEAD = KIB
+"""What a request with one result has besides the result."""
+
+
+def shortened(reason: str, job_count: int) -> str:
+    """A reason as it is stored while so many jobs have one."""
+    if len(reason) > JOB_REASON_SIZE_MAX:
+        reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
+    data = reason.encode(errors="replace")
+    size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
+    return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
+
+
+def _free_in_turns(parts: list[Any]) -> None:
+    """Let go of large collections, one in each turn of the loop: freeing a million objects takes 0.1 s."""
+    if len(parts) > 1:
+        parts.pop()
+        asyncio.get_running_loop().call_soon(_free_in_turns, parts)
+
+
+class QueueGate(Protocol):
+    """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
+
+    def follow(self, queue: Queue) -> None:
+        """Listen to the changes of a queue."""
+        ...
+
+    def restart(self) -> None:
+        """Start again from the states of the queues, because one has been closed."""
+        ...
+
+    @property
+    def has_unexamined_jobs(self) -> bool:
+        """Whether it has yet to read the conditions of some jobs."""
+        ...
+
+    async def settle(self, until: Callable[[], object] = bool) -> None:
+        """Wait until all that has happened so far has had its effects, or `until()` is true. It waits only so long."""
+        ...
+
+    def waits_for(self, queue: Queue, id: JobId) -> str:
+        """The other jobs for which a gated job waits, in words; empty if there are none."""
+        ...
+
+    def early_jobs(self, queue: Queue) -> list[DueList]:
+        """The gated jobs of a queue that wait only for their due times."""
+        ...
+
+
+class Queue:
+    """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
+
+    def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:
+        """Locks that were loaded start again, except those of Kafka clients, whose sessions have ended."""
+        self.state = state
+        self.log = log
+        """Only to wait until changes are stored. They are made with `apply`."""
+        self.owner = StateOwner(log)
+        self.apply = self.owner.apply
+        self.context = context
+        self.gate = gate
+        self.settings = context.settings_of(state.group, state.topic)
+        self.counters = counters_of(self.owner)
+        self.problems: dict[str, str] = {}
+        """The latest problem of each kind."""
+        self.chains = Chains(state)
+        self.waiters: dict[Demand, None] = {}
+        """The workers that wait and have credit, in the order in which they are served."""
+        self.take_count = 0
+        """The requests for jobs that are in progress, whether or not they wait."""
+        self.served_turn = 0
+        """When it last handed out jobs, by its coordinator's count."""
+        self.payers: dict[JobId, str] = {}
+        """For failed jobs, the users whose quotas pay for their dead letters."""
+        self._chores: list[Chore] = []
+        self.records = Recorder(state, self.owner, context.clock, lambda: self.settings.keeps_records)
+        self.progress = QueueProgress(context.progress_budget)
+        self.cancelled = CancelledJobs(state, self.owner, context.clock, lambda: self.settings.result_retention_ms)
+        self.job_waiters = KeyedWaiters[JobId, None]()
+        """The requests that wait until a job is finished or dead."""
+        self.awaits_topic = False
+        """Whether its topic was missing when it was loaded, without having been deleted."""
+        self.closed: LogMQError | None = None
+        self._clock = context.clock
+        self._topics = context.logs.topics
+        self._membership = context.logs.cluster.membership
+        request_size_max = context.config.kafka_request_size_max_bytes
+        self._result_size_max = min(JOB_RESULT_SIZE_MAX, max(1, request_size_max - _ACK_OVERHEAD))
+        """For the Python API. A request that is too large would close its connection, however often it is sent."""
+        self._checked_topic: TopicMetadata | None = None
+        self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
+        self._due_ms = 0
+        self._expiry_s = float("inf")
+        """Nothing is due, and no lock expires, before these times."""
+        self._is_promoting = False
+        """Whether more jobs are due than one turn of the loop has made ready."""
+        self._rate: StartRate | None = None
+        self._adopt_rate()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = float("inf")
+        self._listen()
+        self._resume_locks()
+        self._set_timer(0.0)
+
+    def _resume_locks(self) -> None:
+        for lock in self.state.locks():
+            if lock.is_kafka:
+                self.give_back(lock, list(lock.attempts))
+            else:
+                self._start_lock(lock)
+
+    def close(self, error: LogMQError) -> None:
+        """Stop the timer and wake the waiting workers. Calls that are in progress fail with `error`.
+
+        It lets go of its jobs, so its log must be closed, or be told next that it is deleted. The queue itself is part
+        of reference cycles, and the garbage collector may not look at an old one for days.
+        """
+        self.closed = error
+        for chore in self._chores:
+            chore.cancel()
+        self.chains.forget()
+        _free_in_turns(list(self.state.dedup_ids.shards.values()))
+        for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
+            memory.clear()
+        self.state.unmoved_results.clear()
+        self.state.snooze_reasons.clear()
+        self.state.blocks.clear()
+        self.gate.restart()
+        self.progress.clear()
+        self.job_waiters.wake(self.job_waiters.by_key)
+        if self._timer is not None:
+            self._timer.cancel()
+        for demand in list(self.waiters):
+            demand.wake()
+
+    def topic(self) -> TopicMetadata:
+        """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
+        if self.closed is not None:
+            raise self.closed.with_traceback(None)
+        topic = self._topics.get(self.state.topic)
+        if topic is not self._checked_topic:
+            if topic.id != self.state.topic_id:
+                raise UnknownTopic(topic.name)
+            self._checked_topic = topic
+        return topic
+
+    def report_problem(self, kind: str, message: str) -> None:
+        """Log a problem, unless it is known already, and show it in reports; a lasting one also in the broker's."""
+        if self.problems.get(kind) != message:
+            self.problems[kind] = message
+            _log.error("%s", message, extra={"group": self.state.group, "topic": self.state.topic})
+        if kind in _LASTING_PROBLEMS or (kind == "topic" and self.awaits_topic):
+            name = f"the queue of group {self.state.group} on topic {self.state.topic}"
+            self.context.logs.store.metrics.problems.report(
+                ProblemKind.QUEUE,
+                f"{name}: {message}",
+                f"{name}: {kind}",
+                lasts=lambda: self.closed is None and kind in self.problems,
+            )
+
+    def chore(self, name: str, work: Callable[[], Awaitable[None]]) -> Chore:
+        """Background work for this queue, which ends when it is closed."""
+        name = f"{name} for the queue of group {self.state.group} on topic {self.state.topic}"
+        self._chores.append(Chore(name, work, self.context.logs.store.metrics.problems))
+        return self._chores[-1]
+
+    # -- reacting to changes -------------------------------------------------------------------------------------------
+
+    def _listen(self) -> None:
+        owner = self.owner
+        owner.after(MessagesRead, self._note_read)
+        owner.before(Requeued, self._rejoin_failed)
+        owner.after(Requeued, self._note_times)
+        owner.after(Finished, lambda change: self._note_ended(change.partition, change.offsets))
+        owner.after(Failed, lambda change: self._note_ended(change.partition, list(change.failures)))
+        owner.after(Buried, self._rejoin_revived)
+        owner.after(Purged, lambda _: self._forget_order())
+        owner.after(Sought, lambda _: self._forget_order())
+        self.gate.follow(self)
+
+    def _note_read(self, change: MessagesRead) -> None:
+        if change.ready and self.chains.orders is not None:
+            self.chains.block_followers(change.partition, packed_offsets(change.ready))
+        if change.delayed or change.deadlines:
+            self._note_times(change)
+
+    def _note_times(self, change: MessagesRead | Requeued) -> None:
+        jobs = self.state.partitions[change.partition]
+        self._note_due(min(jobs.delayed.wake_ms(), jobs.deadlines.wake_ms()))
+
+    def _note_ended(self, index: int, offsets: list[int]) -> None:
+        self.chains.leave(index, offsets)
+        if self.job_waiters.by_key:
+            self.job_waiters.wake([JobId(index, offset) for offset in offsets])
+
+    def _rejoin_failed(self, change: Requeued) -> None:
+        failed = self.state.partitions[change.partition].failed
+        if failed and (offsets := [offset for offset in packed_offsets(change.jobs) if offset in failed]):
+            self.chains.rejoin(change.partition, offsets)
+
+    def _rejoin_revived(self, change: Buried) -> None:
+        if change.is_revived:
+            self.chains.rejoin(change.partition, packed_offsets(change.jobs))
+
+    # -- time ----------------------------------------------------------------------------------------------------------
+
+    def advance(self) -> None:
+        """Adopt changed settings, expire locks, and make due jobs ready. To be called before each operation."""
+        settings = self.context.settings_of(self.state.group, self.state.topic)
+        if settings is not self.settings:
+            self.settings = settings
+            self._adopt_rate()
+            if not settings.is_ordered:
+                self._forget_order()
+            self.wake()
+        if self._clock.monotonic() >= self._expiry_s:
+            self._expire_locks()
+        if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
+            self._promote()
+
+    def _adopt_rate(self) -> None:
+        if (limit := self.settings.rate_max) is None:
+            self._rate = None
+        elif self._rate is None or self._rate.per_second != limit:
+            idle_s = (self._clock.now_ms() - self.state.last_start_ms) / 1000
+            self._rate = StartRate(limit, self._clock.monotonic(), idle_s)
+
+    @property
+    def has_due_jobs(self) -> bool:
+        """Whether more jobs are about to become ready."""
+        return self._due_ms <= self._clock.now_ms()
+
+    def _note_due(self, due_ms: int) -> None:
+        """Make sure that the timer runs at this time."""
+        if due_ms < self._due_ms:
+            self._due_ms = due_ms
+            self._set_timer(min(_TIMER_MAX_S, (due_ms - self._clock.now_ms()) / 1000))
+
+    def _set_timer(self, delay_s: float) -> None:
+        time_s = self._clock.monotonic() + delay_s
+        if time_s < self._timer_s and self.closed is None:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_s = time_s
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, delay_s), self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer, self._timer_s = None, float("inf")
+        self.advance()
+        delay_s = self._expiry_s - self._clock.monotonic()
+        if self._due_ms != NEVER:
+            delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
+        self._set_timer(max(_TIMER_MIN_S, delay_s))
+        if self._rate is not None:
+            self.wake()
+
+    def _promote(self) -> None:
+        """Make due jobs ready, and blocked ones if keys no longer matter. It continues in the next turn if need be."""
+        now_ms = self._clock.now_ms()
+        budget = JOBS_PER_STEP
+        partitions = self.state.partitions.values()
+        for index, jobs in list(self.state.partitions.items()):
+            while budget > 0 and jobs.deadlines.wake_ms() <= now_ms:
+                expired = jobs.deadlines.pop_due(now_ms).offsets
+                self._expire_jobs(index, expired)
+                budget -= _BLOCK_WEIGHT + _LOCK_WEIGHT * len(expired)
+            if jobs.blocked.count and budget > 0 and not self.settings.is_ordered:
+                offsets = jobs.blocked.offsets_in(0, NEVER, budget)
+                jobs.ready.add(jobs.blocked.pop_range(0, offsets[-1] + 1))
+                budget -= len(offsets)
+            while budget > 0 and jobs.delayed.wake_ms() <= now_ms:
+                due = jobs.delayed.pop_due(now_ms)
+                jobs.ready.add(due)
+                budget -= _BLOCK_WEIGHT + len(due.offsets)
+        self._is_promoting = budget <= 0 and self.closed is None
+        if self._is_promoting:
+            asyncio.get_running_loop().call_soon(self._promote)
+        else:
+            self._due_ms = NEVER
+            times_ms = [one.wake_ms() for jobs in partitions for one in (jobs.delayed, jobs.deadlines)]
+            self._note_due(min(times_ms, default=NEVER))
+        self.wake()
+
+    def _expire_jobs(self, index: int, offsets: Iterable[int]) -> None:
+        """Drop those of these jobs that have not started."""
+        jobs = self.state.partitions[index]
+        for offset in offsets:
+            if jobs.is_unstarted(offset):
+                self.end_unstarted(JobEnd(index, [offset], "expired", error="it has not started in time"))
+            elif (lock := jobs.running.get(offset)) is not None and lock.attempts[offset] == 1:
+                jobs.deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
+
+    def set_deadline(self, id: JobId, deadline_ms: int) -> None:
+        """Move the time at which a job expires to a later one, which may be NEVER."""
+        self.apply(DeadlinesMoved(self.state.number, id.partition, pack_run([id.offset], deadline_ms)))
+
+    def _has_expired_jobs(self, jobs: PartitionState) -> bool:
+        """Whether more jobs are past their deadlines than can be dropped in one turn of the loop."""
+        self.advance()
+        return self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms()
+
+    def _expire_locks(self) -> None:
+        now_s = self._clock.monotonic()
+        now_ms = self._clock.now_ms()
+        locks = self.state.locks()
+        next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
+        self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
+        budget = JOBS_PER_STEP
+        for lock in [lock for lock in locks if lock.expires_s <= now_s]:
+            if budget <= 0:
+                self._expiry_s = now_s + _SWEEP_PAUSE_S
+                break
+            budget -= _LOCK_WEIGHT + len(lock.attempts)
+            for worker, offsets in lock.by_worker().items():
+                self.counters.expired += len(offsets)
+                reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
+                expired_ms = now_ms - round((now_s - lock.expires_s) * 1000)
+                self.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
+                self.note_ending(lock, offsets, None)
+        self.wake()
+
+    def has_lost_worker(self, id: JobId) -> bool:
+        """Whether a job's last attempt ended with an expired lock."""
+        return id in self.state.crashes
+
+    # -- handing out jobs ----------------------------------------------------------------------------------------------
+
+    def ready_count(self, partitions: Collection[int] | None) -> int:
+        """How many jobs are ready in these partitions, or in all."""
+        count = 0
+        for index, jobs in self.state.partitions.items():
+            if partitions is None or index in partitions:
+                count += jobs.ready.count
+        return count
+
+    def capacity(self) -> int:
+        """How many more jobs may start now in the whole queue."""
+        if self.state.is_paused or self.state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
+            return 0
+        count = NEVER if self._rate is None else self._rate.allowed(self._clock.monotonic())
+        if self.settings.running_max is None:
+            return count
+        running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
+        return min(count, self.settings.running_max - running_count)
+
+    def backpressure_problems(self) -> list[str]:
+        """For reports: that the queue waits for its results to be moved, if it does."""
+        if self.state.unmoved_size <= JOB_RESULTS_UNMOVED_SIZE:
+            return []
+        return [f"no jobs are handed out while {self.state.unmoved_size} bytes of results wait to be stored"]
+
+    def set_paused(self, is_paused: bool) -> None:
+        """Stop handing out jobs, or start again."""
+        if is_paused != self.state.is_paused:
+            self.apply(Paused(self.state.number, is_paused))
+            self.wake()
+
+    def _available(self, partitions: Collection[int] | None) -> int:
+        """How many ready jobs the limits on each partition let run."""
+        count = 0
+        for index, jobs in self.state.partitions.items():
+            if jobs.ready.count and (partitions is None or index in partitions):
+                count += min(jobs.ready.count, self._capacity_of(jobs))
+        return count
+
+    def _capacity_of(self, jobs: PartitionState) -> int:
+        """How many more jobs may run in a partition."""
+        if len(jobs.failed) >= JOBS_FAILED_MAX:
+            return 0
+        return max(0, self.settings.partition_locks_max - len(jobs.running))
+
+    def wake(self) -> None:
+        """Wake as many workers as it takes to hand out the available jobs. Each calls this again when it ends."""
+        if not self.waiters:
+            return
+        lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
+        wanted = self._available(None) + lacks_keys  # a take reads the keys
+        if not wanted:
+            return
+        if (available := min(wanted, self.capacity())) <= 0:
+            if self._rate is not None and (wait_s := self._rate.wait_s()):
+                self._set_timer(max(_TIMER_MIN_S, wait_s))
+            return
+        woken = []
+        for demand in self.waiters:
+            partitions = demand.request.topics[self.state.topic]
+            if partitions is None or lacks_keys or self._available(partitions):
+                woken.append(demand)
+                if (available := available - demand.credit) <= 0:
+                    break
+        for demand in woken:
+            demand.wake()
+
+    def hand_over(self, arrival: Arrival) -> bool:
+        """Start new messages at the worker whose turn it is. False if they cannot all start there, now and in order."""
+        index = arrival.partition
+        jobs = self.state.partitions[index]
+        messages = arrival.messages
+        count = len(messages.found)
+        demand = next(iter(self.waiters), None)
+        if demand is None or count > min(demand.credit, self.capacity(), self._capacity_of(jobs)):
+            return False
+        if jobs.gaps or jobs.stretches or jobs.cancelled.count or self.settings.is_ordered or self.ready_count(None):
+            return False
+        request = demand.request
+        partitions = request.topics[self.state.topic]
+        if messages.size > request.size_max or (partitions is not None and index not in partitions):
+            return False
+        if not demand.may_receive():
+            demand.wake()
+            return False
+
+        is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
+        anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
+        lock = self._new_lock(index, request, dict.fromkeys(messages.found, 1), request.count_max - demand.credit)
+        lock.request_id = demand.request_id
+        self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
+
+        self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
+        demand.receive(self.taken(lock, messages, request, is_plain=arrival.is_plain))
+        return True
+
+    def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
+        """Count the jobs of a lock as taken, and return them as their worker gets them."""
+        self.counters.taken += len(messages.found)
+        payloads = messages.payloads() if request.wants_values else None
+        return Taken(
+            topic=self.state.topic,
+            partition=lock.partition,
+            token=lock.token,
+            lock_ms=lock.duration_ms,
+            offsets=messages.found,
+            attempts=list(map(lock.attempts.__getitem__, messages.found)),
+            data=messages.data() if payloads is None else b"",
+            is_plain=is_plain,
+            attempts_max=self.settings.attempts_max,
+            payloads=payloads,
+            result_size_max=self._result_size_max if self._membership.keeps_results else 0,
+        )
+
+    def has_conditions(self, taken: list[Taken]) -> bool:
+        """Whether any of these jobs has passed the gate."""
+        for one in taken:
+            conditional = self.state.partitions[one.partition].conditional
+            if conditional.count and any(map(conditional.get, one.offsets)):
+                return True
+        return False
+
+    def is_suspect(self, attempts: int) -> bool:
+        """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
+        return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
+
+    def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
+        """Lock the first of a partition's most urgent ready jobs. `count_max` is how many the request still lacks.
+
+        With keys in order, it leaves out jobs for which keys are unread. If it only blocks jobs, call it again.
+        """
+        jobs = self.state.partitions[index]
+        if jobs.deadlines.count and self._has_expired_jobs(jobs):
+            return None
+        taken_count = request.count_max - count_max
+        count_max = min(count_max, self.capacity(), self._capacity_of(jobs))
+        if count_max <= 0 or not jobs.ready.count:
+            return None
+        _, ready = jobs.most_urgent()
+        offsets, attempts = ready.front(count_max)
+        if self.chains.orders is not None and self.chains.block_followers(index, offsets):
+            further = ready.offsets_in(offsets[-1] + 1, NEVER, JOBS_PER_STEP)
+            self.chains.block_followers(index, further)
+            last_checked = (further or offsets)[-1]
+            offsets, attempts = ready.front(count_max)
+            count = bisect_right(offsets, last_checked)
+            del offsets[count:], attempts[count:]
+        if self.settings.is_ordered:
+            count = bisect_left(offsets, self.chains.known_end(index))
+            del offsets[count:], attempts[count:]
+        if any(attempts) and self.is_suspect(max(attempts)):
+            count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
+            count = count or int(not taken_count)
+            del offsets[count:], attempts[count:]
+        if not offsets:
+            return None
+        started = dict.fromkeys(offsets, 1)
+        if any(attempts):
+            started = {offset: tried + 1 for offset, tried in zip(offsets, attempts, strict=True)}
+        lock = self._new_lock(index, request, started, taken_count)
+        self.apply(Locked(self.state.number, lock))
+        return lock
+
+    def _new_lock(self, index: int, request: TakeRequest, attempts: dict[int, int], taken_count: int) -> Lock:
+        """Start a lock for a request that has got `taken_count` other jobs. The caller stores it."""
+        if self._rate is not None:
+            self._rate.spend(len(attempts))
+        self._token += 1
+        duration_ms = request.lock_ms or self.settings.lock_ms
+        lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, attempts)
+        lock.request_id = request.id
+        lock.user = request.user
+        if request.workers:
+            lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
+        self._start_lock(lock)
+        return lock
+
+    def _start_lock(self, lock: Lock) -> None:
+        lock.expires_s = self._clock.monotonic() + lock.duration_ms / 1000
+        if lock.expires_s < self._expiry_s:
+            self._expiry_s = lock.expires_s
+            self._set_timer(lock.duration_ms / 1000)
+
+    def set_aside(self, index: int, offsets: list[int]) -> None:
+        """Stop handing out these ready jobs, whose messages cannot be read. They do not hold up their keys."""
+        jobs = self.state.partitions[index]
+        jobs.unreadable.add(jobs.ready.pop(offsets))
+        jobs.unreadable.add(jobs.blocked.pop(offsets))
+        self.chains.leave(index, offsets)
+
+    def set_some_aside(self, index: int, offsets: Range) -> bool:
+        """Set the first ready jobs of a range aside, unless dead letters stand in. Returns whether there were any."""
+        jobs = self.state.partitions[index]
+        some = sorted(jobs.ready.offsets_in(*offsets, JOBS_PER_STEP) + jobs.blocked.offsets_in(*offsets, JOBS_PER_STEP))
+        for revived in jobs.revived.values():
+            some = [offset for offset in some if revived.get(offset) is None]
+        self.set_aside(index, some)
+        return bool(some)
+
+    def take_back(self, index: int, offsets: Range) -> None:
+        """Make the jobs of a range ready again that were set aside."""
+        jobs = self.state.partitions[index]
+        if (back := jobs.unreadable.pop_range(*offsets)).offsets:
+            jobs.ready.add(back)
+            self.chains.rejoin(index, back.offsets)
+            self.wake()
+
+    # -- keys in order -------------------------------------------------------------------------------------------------
+
+    @property
+    def lacks_keys(self) -> bool:
+        """Whether some jobs cannot be handed out before their keys, or earlier ones, have been read."""
+        return self.settings.is_ordered and not self.chains.is_complete
+
+    def needs_keys(self, partitions: Collection[int] | None) -> bool:
+        """Whether keys have to be read before any job of these partitions can be handed out."""
+        if not self.lacks_keys:
+            return False
+        if self.state.has_priorities:  # the most urgent job may be anywhere
+            return True
+        for index, jobs in self.state.partitions.items():
+            is_wanted = partitions is None or index in partitions
+            if is_wanted and jobs.ready.first_offset() < self.chains.known_end(index) and self._capacity_of(jobs):
+                return False
+        return True
+
+    def _forget_order(self) -> None:
+        """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
+        self.chains.forget()
+        self._note_due(0)
+        self.wake()
+
+    # -- ending attempts -----------------------------------------------------------------------------------------------
+
+    def result_of(self, lock: Lock, offset: int, value: bytes) -> JobResult:
+        """The result of a running job, as it is stored. Raises: Throttled."""
+        if self.state.unmoved_size > UNMOVED_SIZE_MAX:
+            problem = self.problems.get("results", "results arrive faster than a quota or the disk allows")
+            raise Throttled(f"the queue cannot accept another result yet: {problem}", _RESULT_RETRY_MS)
+        return self.records.with_result(lock, offset, value)
+
+    def note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
+        """Remember how these attempts have ended, in case the worker repeats its acknowledgement."""
+        if not lock.is_kafka:  # its client has no receipts
+            now_ms = self._clock.now_ms()
+            endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
+            self.apply(AttemptsEnded(self.state.number, lock.partition, endings))
+
+    def return_unanswered(self, request_ids: Sequence[range]) -> None:
+        """Give back the jobs of these requests, whose answers never reached the worker."""
+        for lock in self.state.locks():
+            if lock.request_id and any(lock.request_id in some for some in request_ids):
+                self.give_back(lock, list(lock.attempts))
+
+    def drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
+        """Finish those of these jobs that were cancelled while they ran. Returns the others."""
+        cancellations = self.state.partitions[lock.partition].cancellations
+        if not cancellations.count or not (cancelled := set(filter(cancellations.get, offsets))):
+            return offsets
+        self.finish(
+            lock.partition, sorted(cancelled), self.records.of_attempts(lock, cancelled, "cancelled"), "cancelled"
+        )
+        return [offset for offset in offsets if offset not in cancelled]
+
+    def give_back(self, lock: Lock, offsets: Iterable[int], delay_ms: int | None = None, reason: str = "") -> None:
+        """Let jobs wait as if they had not been taken. Those that the lock no longer holds are left alone.
+
+        The `reason` is kept only if there is a delay.
+        """
+        ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
+        jobs = Columns()
+        for offset in self.drop_cancelled(lock, sorted(lock.attempts.keys() & offsets)):
+            jobs.append(offset, ready_ms, lock.attempts[offset] - 1)
+        if not jobs.offsets:
+            return
+
+        reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
+        self.apply(Requeued(self.state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))
+        if delay_ms:
+            self.records.note_snoozed(lock.partition, jobs.offsets)
+
+    def extend(self, lock: Lock, offsets: list[int], duration_ms: int) -> None:
+        """Let a lock hold these jobs for so long from now on."""
+        if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
+            attempts = {offset: lock.attempts[offset] for offset in offsets}
+            workers = {offset: lock.workers[offset] for offset in offsets if offset in lock.workers}
+            lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers)
+            self.apply(Locked(self.state.number, lock))
+        self._start_lock(lock)
+
+    def retry(
+        self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
+    ) -> None:
+        """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
+        self.count_attempts(lock, len(offsets), failed_ms)
+        policy = RetryPolicy(self.settings.attempts_max, self.settings.backoff_ms, self.settings.backoff_max_ms)
+        jobs = Columns()
+        exhausted = []
+        for offset in self.drop_cancelled(lock, sorted(offsets)):
+            attempts = lock.attempts[offset]
+            retry = retry_after(attempts, policy, delay_ms, RANDOM.random())
+            if retry is None:
+                exhausted.append(offset)
+            else:
+                assert retry.delay_ms is not None  # a group always has a back-off
+                jobs.append(offset, failed_ms + retry.delay_ms, attempts)
+        if exhausted:
+            self.fail(lock, exhausted, reason)
+        if jobs.offsets:
+            is_delayed = max(jobs.values) > failed_ms
+            error = shortened(reason, 1)
+            self.records.store(
+                self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
+            )
+            self.apply(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
+
+    def fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
+        """End running jobs without another attempt."""
+        records = self.records.of_attempts(lock, offsets, "failed", shortened(reason, len(offsets)))
+        if lock.user and self.settings.dead_letter_topic:
+            self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
+        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
+
+    def count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
+        """Add attempts of a lock that have ended to the statistics of running times."""
+        duration_s = max(0, ended_ms - lock.started_ms) / 1000
+        self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
+        self.counters.running_s += count * duration_s
+
+    # -- ending jobs ---------------------------------------------------------------------------------------------------
+
+    def finish(self, index: int, offsets: list[int], ends: list[JobResult] | None = None, outcome: str = "") -> None:
+        """Forget jobs, whatever their state. Their results and records are stored in the same row."""
+        self.apply(Finished.of(self.state.number, index, offsets, ends or [], outcome))
+
+    def end_unstarted(self, end: JobEnd) -> None:
+        """End a single job that waits for its first attempt, with this record."""
+        records = self.records.of_unstarted(end)
+        if end.outcome == "failed":
+            self._make_dead(end.partition, dict.fromkeys(end.offsets, 0), end.error, records)
+            return
+        if end.outcome == "cancelled":
+            self.counters.cancelled += 1
+            self.cancelled.add(end.partition, end.offsets)
+        self.finish(end.partition, end.offsets, records, end.outcome)
+
+    def _make_dead(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
+        """`attempts` has the jobs, by their offsets."""
+        offsets = list(attempts)
+        if not self.settings.dead_letter_topic:
+            self.finish(index, offsets, records, "failed")
+            return
+        self.records.store(records)
+        now_ms = self._clock.now_ms()
+        failed_count = sum([len(jobs.failed) for jobs in self.state.partitions.values()])
+        reason = shortened(reason, failed_count + len(offsets))
+        failures = {offset: Failure(count, reason, now_ms) for offset, count in attempts.items()}
+        self.apply(Failed(self.state.number, index, failures))
+
+    # -- periodic work -------------------------------------------------------------------------------------------------
+
+    def forget_old_endings(self) -> None:
+        """Forget the failed attempts, the progress and the cancellations that nobody will ask about any more."""
+        endings = self.state.endings
+        now_ms = self._clock.now_ms()
+        while endings and next(iter(endings.values())).time_ms < now_ms - JOB_ENDINGS_KEPT_MS:
+            endings.popitem(last=False)
+        self.progress.keep_only(self.state.is_running)
+        self.cancelled.forget_old(now_ms)
+
+    def wake_job_waiters(self) -> None:
+        """Wake those whose jobs have ended without being named, as duplicates and purged jobs do."""
+        for id in self.job_waiters.by_key:
+            jobs = self.state.partitions.get(id.partition)
+            if jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) in {None, JobState.DEAD}:
+                self.job_waiters.wake([id])

@@ -1,0 +1,120 @@
+"""Enters the messages that a queue has read as jobs: each is ready, delayed, gated, malformed or a duplicate."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.key_order import KeyOrder, Keys
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.new_jobs import NewJobs
+from logmq.broker.queues.messages.scanning import Found, Message, Run
+from logmq.broker.queues.state.changes import MessagesRead
+from logmq.broker.queues.state.values import Failure, JobResult
+from logmq.errors import UnreadableBatch
+from logmq.wire.jobs import JobId
+
+
+class Admission:
+    """Decides what becomes of each new message, and stores that. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.has_gated = False
+        """Whether it has given jobs to the gate since the intake last waited for that."""
+        self.arrived_ms: dict[int, int] = {}
+        """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
+        self.read_ms: dict[int, int] = {}
+        """For each partition, the time of the message that was read last."""
+        self._queue = queue
+        self._state = queue.state
+        self._clock = queue.context.clock
+
+    def enter(self, progress: MessagesRead, found: list[Found], *, is_in_turn: bool) -> None:
+        """Store that a partition was read as far as `progress` says, together with the jobs that were found."""
+        index = progress.partition
+        now_ms = self._clock.now_ms()
+        new = NewJobs()
+        was_damaged = progress.gaps is not None and not self._state.partitions[index].stretches
+        arrived_ms = earliest_ms = 0 if was_damaged else self.arrived_ms.get(index, 0)
+        for item in found:
+            if isinstance(item, UnreadableBatch):
+                new.failed[item.first_offset] = self._failure_of(index, item)
+                continue
+            # Producers choose their timestamps, so these count only within what the broker itself has seen.
+            arrived_ms = min(now_ms, max(earliest_ms, now_ms if item.time_ms < 0 else item.time_ms))
+            if not isinstance(item, Message):
+                new.add_run(item, arrived_ms)
+            elif item.error:
+                new.failed[item.first_offset] = Failure(0, item.error, now_ms)
+            elif item.dedup_id is not None and self._is_duplicate(item.dedup_id, arrived_ms, new.dedup_ids):
+                new.duplicates.append(item)
+            else:
+                new.add(item, arrived_ms, now_ms)
+        if is_in_turn or new.dedup_ids:  # otherwise earlier messages may still be duplicates of old ids
+            self.read_ms[index] = arrived_ms
+        if (order := self._queue.chains.orders) is not None:
+            self._join_chains(index, order[index], new.messages, found)
+        records: list[JobResult] = []
+        if new.dedup_ids or new.duplicates:
+            progress, records = self._with_dedup_ids(progress, new)
+
+        self._queue.apply(new.added_to(progress))
+        if new.duplicates:
+            self._queue.finish(index, [one.first_offset for one in new.duplicates], records, "duplicate")
+        self.has_gated |= bool(new.gated.offsets)
+        if new.failed:
+            self.report_malformed(index, min(new.failed), new.failed[min(new.failed)].reason)
+
+    def _with_dedup_ids(self, progress: MessagesRead, new: NewJobs) -> tuple[MessagesRead, list[JobResult]]:
+        """The row with the new ids, and for each duplicate a record that names the first job with its id."""
+        if not self._queue.settings.keeps_records:
+            return replace(progress, dedup_ids=new.dedup_ids), []
+
+        index = progress.partition
+        firsts = {job.dedup_id: JobId(index, job.first_offset) for job in new.messages}
+        originals = {
+            one.first_offset: firsts.get(one.dedup_id) or self._state.dedup_ids.job_of(one.dedup_id or b"")
+            for one in new.duplicates
+        }
+        row = replace(progress, dedup_ids=new.dedup_ids, dedup_jobs=list(map(firsts.get, new.dedup_ids)))
+        return row, self._queue.records.of_duplicates(index, originals)
+
+    def _join_chains(self, index: int, order: KeyOrder, messages: list[Message], found: list[Found]) -> None:
+        """Put the jobs of these messages into their chains, and those of the runs that were found."""
+        jobs = self._state.partitions[index]
+        of_messages = {message.first_offset: message.key for message in messages}
+        of_runs: Keys = {}
+        for item in found:
+            if isinstance(item, Run):
+                of_runs.update(zip(item.offsets, item.keys, strict=False))
+
+        for keys in filter(None, (of_messages, of_runs)):
+            for offset in list(filter(jobs.cancelled.get, keys)) if jobs.cancelled.count else ():
+                del keys[offset]
+            order.add(keys, jobs.running.keys())
+
+    def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
+        """One dead job stands for the whole batch, since a few bytes can claim to be billions of messages."""
+        if others := batch.next_offset - batch.first_offset - 1:
+            self.report_lost(others, f"in partition {index}, {batch}")
+        return Failure(0, str(batch), self._clock.now_ms())
+
+    def _is_duplicate(self, dedup_id: bytes, arrived_ms: int, new_ids: dict[bytes, int]) -> bool:
+        """If it is not, the id is added to `new_ids`."""
+        window_ms = self._queue.settings.dedup_window_ms
+        first_ms = new_ids.get(dedup_id, self._state.dedup_ids.get(dedup_id))
+        if first_ms is not None and abs(arrived_ms - first_ms) < window_ms:
+            return True
+        if window_ms:
+            new_ids[dedup_id] = arrived_ms
+        return False
+
+    def report_lost(self, count: int, cause: str) -> None:
+        """Report jobs that cannot be handed out because their messages are gone."""
+        self._queue.counters.lost += count
+        self._queue.report_problem("messages", f"the messages of up to {count} jobs are deleted or unreadable: {cause}")
+
+    def report_malformed(self, index: int, offset: int, reason: str) -> None:
+        """Report the first job that can never run. A group without dead letters would otherwise leave no trace."""
+        if "malformed" not in self._queue.problems and not self._queue.settings.dead_letter_topic:
+            problem = f"jobs with malformed messages are discarded, starting with {JobId(index, offset)}: {reason}"
+            self._queue.report_problem("malformed", problem)

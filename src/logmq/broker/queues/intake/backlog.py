@@ -1,0 +1,125 @@
+"""Counts the messages that a queue could read but has not, since it keeps only so many ready jobs in memory.
+
+That is not the difference of two offsets if they count bytes, or if compaction or transactions have left gaps.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from functools import cache, partial
+from itertools import chain
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.messages.reading import Window
+from logmq.broker.reporting.counts import RecordCounter
+from logmq.broker.reporting.snapshots import take_snapshots
+from logmq.errors import LogMQError, NotLeader
+from logmq.limits import READ_SIZE
+from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
+from logmq.records.batches import CONTROL
+
+_FRAME_SIZE = 100
+"""Assumed for a plain topic until some of it has been read."""
+
+
+class Backlog:
+    """The unread messages of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._logs = queue.context.logs
+        self._densities: dict[int, float] = {}
+        """The unread messages per offset, for the partitions in which that has been measured."""
+        self.partition = cache(partial(TopicPartition, queue.state.topic))
+        """Returns the partition with an index. Each job needs it several times."""
+
+    def bounds(self, index: int) -> Bounds | None:
+        """Those of a partition; None if another broker leads it and has not been asked yet."""
+        try:
+            return self._logs.records.bounds(self.partition(index))
+        except NotLeader:
+            return None
+
+    def end_of(self, bounds: Bounds) -> int:
+        """The offset up to which the queue may read a partition."""
+        if self._queue.settings.reads_uncommitted:
+            return bounds.high_watermark
+        return bounds.last_stable_offset
+
+    def count(self, topic: TopicMetadata, index: int) -> int:
+        """How many messages of a partition are unread. It is an estimate, except right after `measure`."""
+        jobs = self._queue.state.partitions[index]
+        bounds = self.bounds(index)
+        length = 0 if bounds is None else self._length(index, bounds)
+        if not length and not jobs.gaps:
+            return 0
+        density = self._densities.get(index, 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1)
+        count = round(density * (length + jobs.gaps_length))
+        if bounds is not None:
+            count -= self._cancelled(index, bounds)
+        return max(count, 1 if jobs.gaps else 0)
+
+    def count_by_priority(self, index: int) -> Counter[int]:
+        """About how many unread messages have each priority. Stretches with mixed priorities are left out."""
+        counts = Counter[int]()
+        for stretch in self._queue.state.partitions[index].stretches:
+            if stretch.lowest == stretch.highest:
+                counts[stretch.highest] += round(stretch.length * self._densities.get(index, 1))
+        return counts
+
+    def _cancelled(self, index: int, bounds: Bounds) -> int:
+        return self._queue.state.partitions[index].cancelled.count_in(0, self.end_of(bounds))
+
+    def _length(self, index: int, bounds: Bounds) -> int:
+        cursor = self._queue.state.partitions[index].cursor
+        if self._queue.settings.reads_uncommitted:
+            return max(0, bounds.high_watermark - max(cursor, bounds.log_start_offset))
+        return bounds.lag(cursor)
+
+    def note_read(self, index: int, window: Window) -> None:
+        """Learn from a chunk that the queue has read."""
+        if window.is_plain and window.offsets:
+            self._densities[index] = _density(window, window.chunk.first_offset)
+        elif not window.is_plain:
+            self._densities.pop(index, None)
+
+    async def measure(self, topic: TopicMetadata, *, again: bool) -> None:
+        """Count the unread messages, or take a sample of them if that would be too slow. `again`: also known ones."""
+        counter = RecordCounter(self._logs, self._queue.context.reader.gaps)
+        for index in range(topic.partition_count):
+            if (
+                (again or index not in self._densities)
+                and (bounds := self.bounds(index))
+                and (self._length(index, bounds) or self._queue.state.partitions[index].stretches)
+            ):
+                with suppress(LogMQError):  # then the estimate stays as it is
+                    self._densities[index] = await self._measured(topic, index, counter)
+
+    async def _measured(self, topic: TopicMetadata, index: int, counter: RecordCounter) -> float:
+        partition = TopicPartition(topic.name, index)
+        uncommitted = self._queue.settings.reads_uncommitted
+        jobs = self._queue.state.partitions[index]
+        gaps = jobs.gaps if jobs.stretches else []  # otherwise they are damaged
+        start = jobs.stretches[0].start if jobs.stretches else jobs.cursor
+        edges = [*chain(*gaps), jobs.cursor]
+        if topic.format is Format.BATCH and not uncommitted:
+            for snapshot in (await take_snapshots(self._logs, [partition])).values():
+                counts = [await counter.count(snapshot, edge) for edge in edges]
+                if all(count.exact for count in counts):
+                    length = _unread_part([snapshot.bounds.lag(edge) for edge in edges])
+                    return _unread_part([count.value for count in counts]) / max(1, length)
+        reader = self._queue.context.reader
+        return _density(await reader.read(topic, index, start, READ_SIZE, uncommitted=uncommitted), start)
+
+
+def _unread_part(amounts: list[int]) -> int:
+    """`amounts` has what follows the start and the end of each gap, and lastly what follows the cursor."""
+    return sum(amounts[::2]) - sum(amounts[1::2])
+
+
+def _density(window: Window, offset: int) -> float:
+    """The messages per offset in a chunk that was read from this offset."""
+    counts = [header.record_count for _, header in window.headers if not header.attributes & CONTROL]
+    count = len(window.offsets) if window.is_plain else sum(counts)
+    return count / max(1, window.chunk.next_offset - min(offset, window.chunk.first_offset))

@@ -1,0 +1,109 @@
+"""Keeps the jobs whose messages cannot be read, because a file of their topic is missing or damaged.
+
+The file may be put back, so nothing is dropped. Jobs that the queue knows are set aside, and a range that it has not
+read yet becomes a gap. Only the gaps are stored: a queue that is loaded finds the damage again, if it is still there.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from contextlib import suppress
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.values import Range
+from logmq.errors import Damaged, OffsetOutOfRange
+from logmq.limits import QUEUE_RECHECK_S
+
+
+class Damage:
+    """The unreadable ranges of one queue's topic. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._partitions = queue.state.partitions
+        self._ranges: defaultdict[int, set[Range]] = defaultdict(set)
+        self._recheck_s = queue.context.clock.monotonic() + QUEUE_RECHECK_S
+        for partition, start, end in queue.context.logs.store.recovery.unreadable:
+            if partition.topic == queue.state.topic:
+                self.note(partition.index, Range(start, end))
+        self.report()
+
+    def note(self, index: int, damaged: Range) -> None:
+        """Set ready jobs of a range aside. If there are very many, the others follow when workers ask for them."""
+        self._ranges[index].add(damaged)
+        self._queue.set_some_aside(index, damaged)
+
+    def around(self, index: int, offset: int) -> Range | None:
+        """The known unreadable range that has this offset."""
+        return next((one for one in self._ranges.get(index, ()) if one.start <= offset < one.end), None)
+
+    def affects(self, index: int) -> bool:
+        """Whether a partition is known to have unreadable ranges."""
+        return bool(self._ranges.get(index))
+
+    def unread(self, index: int, first: int = 0) -> Range:
+        """The next unread range from `first` on: a part of a gap that may be readable, or else all after the cursor."""
+        jobs = self._partitions[index]
+        for start, end in jobs.gaps:
+            offset = max(start, first)
+            while offset < end and (damaged := self.around(index, offset)) is not None:
+                offset = damaged.end
+            if offset < end:
+                return Range(offset, end)
+        return Range(max(jobs.cursor, first), NEVER)
+
+    def report(self) -> None:
+        """Show a problem for as long as any unfinished job is affected."""
+        affected = [
+            (index, one)
+            for index, ranges in self._ranges.items()
+            for one in ranges
+            if _has_jobs(self._partitions[index], one)
+        ]
+        if not affected:
+            self._queue.problems.pop("damage", None)
+            return
+        index, (start, end) = min(affected)
+        more = f" and in {len(affected) - 1} more ranges" if len(affected) > 1 else ""
+        self._queue.report_problem(
+            "damage",
+            f"jobs cannot run, because partition {index} is missing or damaged from offset {start} to {end}{more}; put"
+            " the file back and restart the broker, or give the jobs up by deleting those records",
+        )
+
+    def forget_before(self, index: int, offset: int) -> None:
+        """Forget the damage before an offset, as those records have been deleted."""
+        for one in [one for one in self._ranges.get(index, ()) if one.start < offset]:
+            self._forget(index, one)
+            if offset < one.end:
+                self.note(index, Range(offset, one.end))
+
+    async def recheck(self) -> bool:
+        """Try the ranges again if that is due. Returns whether any has become readable. Raises: Unavailable."""
+        context = self._queue.context
+        has_changed = False
+        if context.clock.monotonic() < self._recheck_s:
+            return False
+        self._recheck_s = context.clock.monotonic() + QUEUE_RECHECK_S
+        for index, one in [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]:
+            with suppress(Damaged, OffsetOutOfRange):
+                await context.reader.read(self._queue.topic(), index, one.start, 1, uncommitted=True)
+                self._forget(index, one)
+                has_changed = True
+        return has_changed
+
+    def _forget(self, index: int, damaged: Range) -> None:
+        self._ranges[index].discard(damaged)
+        self._queue.take_back(index, damaged)
+
+
+def _has_jobs(jobs: PartitionState, damaged: Range) -> bool:
+    start, end = damaged
+    firsts = [waiting.first_offset(start) for waiting in jobs.waiting]
+    return (
+        min(jobs.cursor, *firsts) < end
+        or any(gap.start < end and start < gap.end for gap in jobs.gaps)
+        or any(start <= offset < end for offset in jobs.failed)
+    )

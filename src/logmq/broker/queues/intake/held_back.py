@@ -1,0 +1,177 @@
+"""The jobs that wait behind an open transaction.
+
+A queue that reads only committed messages stops where the oldest open transaction begins. The messages after it that
+are committed, or in no transaction, are jobs all the same, so they are looked at when somebody asks: to count, list or
+cancel them. None of this is stored, except that a job was cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict, deque
+from contextlib import suppress
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.backlog import Backlog
+from logmq.broker.queues.messages.scanning import Found, Message, Run, scan
+from logmq.broker.queues.state.changes import Sought
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.state.values import Range
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
+from logmq.limits import QUEUE_READ_AHEAD_COUNT, READ_SIZE
+from logmq.records.batches import CONTROL, TRANSACTIONAL
+from logmq.records.markers import is_commit
+from logmq.wire.jobs import JobState
+
+
+class HeldJobs:
+    """What one partition has behind its last stable offset, up to `position`."""
+
+    def __init__(self, position: int) -> None:
+        self.position = position
+        self.ready = JobList()
+        self.delayed = DueList()
+        self.undecided: defaultdict[int, HeldJobs] = defaultdict(lambda: HeldJobs(0))
+        """The messages of open transactions, by producer id. They are not jobs yet."""
+
+    @property
+    def count(self) -> int:
+        """How many messages it keeps in memory."""
+        return self.ready.count + self.delayed.count + sum([one.count for one in self.undecided.values()])
+
+    def state_of(self, offset: int) -> JobState | None:
+        """The state of a job; None if it has no such job."""
+        if self.ready.get(offset):
+            return JobState.READY
+        return JobState.DELAYED if self.delayed.get(offset) else None
+
+    def add(self, item: Found, now_ms: int) -> None:
+        """Add what was found in a batch. A malformed message counts as ready until the queue reads it."""
+        if isinstance(item, Run):
+            run = Columns()
+            run.append_run(item.offsets, _arrival_ms(item.time_ms, now_ms))
+            self.ready.add(run)
+        elif not isinstance(item, Message):
+            self.ready.put(item.first_offset, now_ms, 0)
+        elif item.due_ms is not None and item.due_ms > now_ms:
+            self.delayed.put(item.first_offset, item.due_ms, 0)
+        else:
+            self.ready.put(item.first_offset, _arrival_ms(item.time_ms, now_ms), 0)
+
+    def drop(self, offsets: list[int]) -> None:
+        """Forget jobs that were cancelled."""
+        self.delayed.remove(self.ready.remove(offsets))
+
+    def decide(self, producer_id: int, *, commit: bool) -> None:
+        """End the transaction of a producer."""
+        if (messages := self.undecided.pop(producer_id, None)) is not None and commit:
+            self.ready.add(messages.ready.pop_range(0))
+            self.delayed.add(messages.delayed.pop_range(0))
+
+
+def _arrival_ms(time_ms: int, now_ms: int) -> int:
+    return time_ms if 0 <= time_ms < now_ms else now_ms
+
+
+class HeldBack:
+    """The held-back jobs of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue, backlog: Backlog) -> None:
+        self._queue = queue
+        self._backlog = backlog
+        self._partitions: dict[int, HeldJobs] = {}
+        self._lock = asyncio.Lock()
+        state = queue.state
+        for index, jobs in state.partitions.items():
+            if jobs.cancelled.count and not queue.awaits_topic and self._has_lost_cancelled(index):
+                queue.apply(Sought(state.number, index, jobs.cursor, state.version, keeps_earlier=True))
+
+    def _has_lost_cancelled(self, index: int) -> bool:
+        """Whether the log has lost messages whose jobs were cancelled, so that new jobs will get their offsets."""
+        with suppress(LogMQError):
+            if bounds := self._backlog.bounds(index):
+                return bool(self._queue.state.partitions[index].cancelled.count_in(bounds.high_watermark, NEVER))
+        return False
+
+    def forget(self) -> None:
+        """Start again, after the cursors were moved."""
+        self._partitions.clear()
+
+    def tidy(self) -> None:
+        """Forget the partitions in which nothing is held back any more."""
+        for index in list(self._partitions):
+            self.jobs(index)
+
+    def _range(self, index: int) -> Range:
+        """The offsets that the queue cannot read yet."""
+        if (bounds := self._backlog.bounds(index)) is None:
+            return Range(0, 0)
+        cursor = self._queue.state.partitions[index].cursor
+        return Range(max(self._backlog.end_of(bounds), cursor, bounds.log_start_offset), bounds.high_watermark)
+
+    def jobs(self, index: int) -> HeldJobs | None:
+        """The jobs of a partition that have been looked at; None if nothing is held back."""
+        start, end = self._range(index)
+        if start >= end:
+            self._partitions.pop(index, None)
+            return None
+        held = self._partitions.get(index)
+        if held is None or held.position < start:
+            held = self._partitions[index] = HeldJobs(start)
+        held.ready.remove_range(0, start)
+        held.delayed.remove_range(0, start)
+        while held.delayed.wake_ms() <= (now_ms := self._queue.context.clock.now_ms()):
+            held.ready.add(held.delayed.pop_due(now_ms))
+        return held
+
+    def drop(self, index: int, offsets: list[int]) -> None:
+        """Forget jobs that were cancelled."""
+        if (held := self._partitions.get(index)) is not None:
+            held.drop(offsets)
+
+    def unread_count(self, index: int) -> int:
+        """At most how many jobs have not been looked at."""
+        if (held := self.jobs(index)) is None:
+            return 0
+        return max(0, self._range(index).end - held.position)
+
+    async def read(self, index: int, *, through: int = -1, chunk_count: int = NEVER) -> None:
+        """Look at as many messages as a queue reads ahead, and at all up to `through`. Raises: Unavailable."""
+        end = self._range(index).end
+        with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
+            for _ in range(chunk_count):
+                async with self._lock:
+                    held = self.jobs(index)
+                    if held is None or held.position >= end:
+                        return
+                    if held.position > through and held.count >= QUEUE_READ_AHEAD_COUNT:
+                        return
+                    if not await self._read_chunk(index, held):
+                        return
+                await asyncio.sleep(0)
+
+    async def _read_chunk(self, index: int, held: HeldJobs) -> bool:
+        """Returns whether there was anything to read."""
+        queue = self._queue
+        start = held.position
+        window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)
+        batches = deque(one for one in window.headers if one[1].next_offset > start)
+        cancelled = queue.state.partitions[index].cancelled
+
+        def pass_batches(offset: int) -> None:
+            while batches and batches[0][1].next_offset <= offset:
+                position, header = batches.popleft()
+                if header.attributes & CONTROL and header.record_count:
+                    held.decide(header.producer_id, commit=is_commit(window.chunk.data, position))
+
+        async for found, next_offset in scan(window, Range(start, NEVER), needs_keys=False):
+            for item in found:
+                pass_batches(item.next_offset - 1)
+                header = batches[0][1]
+                target = held.undecided[header.producer_id] if header.attributes & TRANSACTIONAL else held
+                target.add(item, queue.context.clock.now_ms())
+                if cancelled.count:
+                    target.drop(cancelled.offsets_in(item.first_offset, item.next_offset))
+            pass_batches(next_offset)
+            held.position = max(start, next_offset)
+        return held.position > start

@@ -1,0 +1,550 @@
+"""Reads new messages into a queue. admission.py decides what becomes of each.
+
+A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
+while enough jobs are ready, so a long backlog stays on disk. Only its urgent parts are read out of turn. At the end of
+the topic, the task sleeps for as long as new messages can go straight to workers (arrivals.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.admission import Admission
+from logmq.broker.queues.intake.backlog import Backlog
+from logmq.broker.queues.intake.damage import Damage
+from logmq.broker.queues.intake.held_back import HeldBack
+from logmq.broker.queues.intake.isolation import Isolation
+from logmq.broker.queues.intake.lookahead import Lookahead
+from logmq.broker.queues.messages.arrivals import Arrivals
+from logmq.broker.queues.messages.reading import Window, damaged_range
+from logmq.broker.queues.messages.scanning import scan
+from logmq.broker.queues.state.changes import MessagesRead, Purged
+from logmq.broker.queues.state.values import Anchor, Range
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
+from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
+from logmq.model import Bounds, TopicMetadata
+from logmq.storage.engine import PlannedRead
+from logmq.storage.prefetching import Prefetcher
+
+READ_FAILURES = (Unavailable, PartitionUnreadable)
+"""These may concern a single partition for a long time, which must not hold up the jobs of the others."""
+
+_READ_AHEAD_MIN = 1_000
+"""For each partition, however many there are."""
+_IDLE_AFTER_S = 1.0
+_IDLE_PAUSE_S = 0.05
+"""While no worker waits, a queue reads new messages this often, rather than after every commit."""
+_CATCH_UP_TURN_S = 0.05
+"""How long the search for priorities keeps the lock if no worker waits for it."""
+_IDS_AT_ONCE = 20_000
+"""Deduplication ids that are forgotten in one step."""
+
+
+def _is_worth_a_read(window: Window, count: int) -> bool:
+    """Whether decoding so many messages takes longer than splitting their batch, which the next read has to repeat."""
+    return all(header.record_count <= 10 * count for _, header in window.headers)
+
+
+def _read_ahead_count(topic: TopicMetadata) -> int:
+    """How many ready jobs a queue keeps in memory for each partition."""
+    return max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
+
+
+class Intake:
+    """Follows a queue's topic, and decides which of its messages to read when. Not thread-safe."""
+
+    def __init__(self, queue: Queue, damage: Damage) -> None:
+        self.lock = asyncio.Lock()
+        """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
+        self._taken_s = float("-inf")
+        """When a worker last asked for jobs."""
+        self.backlog = Backlog(queue)
+        self.held_back = HeldBack(queue, self.backlog)
+        self.isolation = Isolation(queue, self.backlog)
+        self._lookahead = Lookahead(queue, damage)
+        self._catch_up_end_s: float | None = None
+        """Until when workers wait for the priorities in the backlog; None if all were known at the last request."""
+        self._catching_up = queue.chore("searching for priorities", self._catch_up_alone)
+        """Looks for those priorities while no worker waits for them."""
+        self._catch_up_count = 0
+        """The calls of `_catch_up` that have the lock or wait for it."""
+        self.admission = Admission(queue)
+        self._queue = queue
+        self._damage = damage
+        self._state = queue.state
+        self._logs = queue.context.logs
+        self._clock = queue.context.clock
+        self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
+        """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
+        self._following = queue.chore("reading messages", self._follow)
+        self._following.start()
+
+    # -- the positions in partitions -----------------------------------------------------------------------------------
+
+    def _position(self, index: int) -> int:
+        """The offset that is read next: the cursor, or one in a gap before it."""
+        jobs = self._state.partitions[index]
+        return self._damage.unread(index).start if jobs.gaps else jobs.cursor
+
+    def _end(self, index: int) -> int:
+        """The offset up to which a partition is known to be readable."""
+        return self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
+
+    def _behind(self, indexes: Collection[int]) -> list[int]:
+        """Those of these partitions that may have unread messages."""
+        behind = []
+        for index in indexes:
+            bounds = self.backlog.bounds(index)
+            if bounds is None or self._position(index) < self.backlog.end_of(bounds):
+                behind.append(index)
+            else:
+                self.admission.arrived_ms[index] = self._clock.now_ms()
+        return behind
+
+    def unread_count(self, topic: TopicMetadata, index: int) -> int:
+        """About how many messages of a partition have not been looked at yet."""
+        return self.backlog.count(topic, index) + self.held_back.unread_count(index)
+
+    def _with_capacity(self, topic: TopicMetadata) -> list[int]:
+        """The partitions in which the queue reads ahead."""
+        return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
+
+    def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
+        jobs = self._state.partitions[index]
+        if not jobs.ready.count and self._queue.waiters:
+            return True  # however many jobs wait for their keys, the next one may have another key
+        return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
+
+    async def refresh(self) -> TopicMetadata:
+        """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
+        partitions = self._queue.topic().partitions()
+        try:
+            await self._logs.refresh_bounds(partitions)
+        except PartitionUnreadable:  # it has spoiled the request for the others
+            await asyncio.gather(*[self._logs.refresh_bounds([one]) for one in partitions], return_exceptions=True)
+            raise
+        return self._queue.topic()
+
+    # -- on request ----------------------------------------------------------------------------------------------------
+
+    def note_take(self) -> None:
+        """Note that a worker asks for jobs. After a quiet time it may wait for the priorities in a backlog again."""
+        now_s = self._clock.monotonic()
+        if self._catch_up_end_s is not None and now_s > max(self._taken_s, self._catch_up_end_s) + _IDLE_AFTER_S:
+            self._catch_up_end_s = None
+        self._taken_s = now_s
+
+    async def fill(self, partitions: Collection[int] | None, count: int) -> None:
+        """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
+        queue = self._queue
+        if not self._logs.alone and not queue.ready_count(partitions):
+            with suppress(PartitionUnreadable):  # reading it raises this again, after the others have been read
+                await self.refresh()
+        indexes = range(queue.topic().partition_count) if partitions is None else partitions
+        behind = self._behind(indexes)
+        if not behind:
+            return
+        ends = {index: self.backlog.end_of(bounds) for index in behind if (bounds := self.backlog.bounds(index))}
+        while behind:
+            await self._read(behind)
+            if queue.ready_count(partitions) >= count:
+                return
+            behind = [index for index in behind if self._position(index) < ends.get(index, 0)]
+            if behind:
+                await asyncio.sleep(0)
+
+    async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None, count: int) -> None:
+        """Read the messages so far that may be among the `count` most urgent jobs. Raises: as `fill`.
+
+        If that takes long, it continues in the background. Later calls do not wait until the queue has caught up.
+        """
+        if not self._logs.alone and (self._state.has_priorities or self._has_backlog(topic)):
+            await self.refresh()
+        elif self._has_read_all(topic):
+            self._catch_up_end_s = None
+            return
+        if ends := self._to_catch_up(range(topic.partition_count) if partitions is None else partitions, count):
+            now_s = self._clock.monotonic()
+            end_s = self._catch_up_end_s = self._catch_up_end_s or now_s + QUEUE_CATCH_UP_S
+            if now_s >= end_s or not await self._catch_up(ends, count, end_s):
+                self._catching_up.start()
+                return
+        self._catch_up_end_s = None
+
+    def _has_read_all(self, topic: TopicMetadata) -> bool:
+        """Whether it waits at the end of every partition. This is quicker than looking at each."""
+        watches_all = self._watch is not None and len(self._watch[1]) == topic.partition_count
+        return watches_all and not self._queue.context.ends.has_news(topic.name)
+
+    def _has_backlog(self, topic: TopicMetadata) -> bool:
+        return len(self._with_capacity(topic)) < topic.partition_count
+
+    def _to_catch_up(self, indexes: Collection[int], count: int) -> dict[int, int]:
+        """The ends of those partitions that have messages to search, or urgent ones to read."""
+        lookahead = self._lookahead
+        ends = {}
+        for index in indexes:
+            if bounds := self.backlog.bounds(index):
+                end = self.backlog.end_of(bounds)
+                is_searched = lookahead.position(index) >= end
+                has_stretches = bool(self._state.partitions[index].stretches)
+                if not is_searched or (has_stretches and lookahead.urgent_range(index, end, count)):
+                    ends[index] = end
+        return ends
+
+    async def _catch_up(self, ends: dict[int, int], count: int, end_s: float) -> bool:
+        """Search partitions in turns, and read what is urgent. Returns whether it was done by the time `end_s`."""
+        failure = None
+        turns = deque(ends)
+        async with self._lock_urgently():  # throughout, since reading ahead would take most of the time otherwise
+            while turns:
+                index = turns.popleft()
+                try:
+                    if await self._catch_up_chunk(index, ends[index], count):
+                        turns.append(index)
+                        await asyncio.sleep(0)
+                        if self._clock.monotonic() >= end_s:
+                            break
+                except READ_FAILURES as error:
+                    failure = error
+        self._queue.wake()
+        if failure is not None and not turns:
+            raise failure
+        return not turns
+
+    @asynccontextmanager
+    async def _lock_urgently(self) -> AsyncIterator[None]:
+        """Hold the lock, and ask `_read` to release it soon. Decoding a compressed chunk can take seconds."""
+        self._catch_up_count += 1
+        try:
+            async with self.lock:
+                yield
+        finally:
+            self._catch_up_count -= 1
+
+    def _should_give_way(self) -> bool:
+        """Only with priorities does catching up read the partitions that `_read` then leaves out."""
+        return self._catch_up_count > 0 and self._state.has_priorities
+
+    async def _catch_up_chunk(self, index: int, end: int, count: int) -> bool:
+        """Search or read one chunk before the offset `end`. Returns whether it got any further."""
+        lookahead = self._lookahead
+        if (start := lookahead.position(index)) < end:
+            await lookahead.search(index)
+            return lookahead.position(index) != start
+        if (unread := lookahead.urgent_range(index, end, count)) is None:
+            return False
+        await self._read_chunk(
+            self._queue.topic(), index, unread, lambda: not lookahead.urgent_range(index, end, count)
+        )
+        return self._damage.unread(index, unread.start).start != unread.start
+
+    async def read_ahead(self) -> None:
+        """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
+        topic = await self.refresh()
+        for index in range(topic.partition_count):
+            end = self._end(index)
+            while self._position(index) < end and self._has_capacity(topic, index):
+                await self._read([index])
+                await asyncio.sleep(0)
+            await self.held_back.read(index)
+        if self._state.has_priorities:
+            await self._read_doubtful(topic)
+        await self.isolation.sweep()
+        await self.backlog.measure(topic, again=True)
+
+    async def _read_doubtful(self, topic: TopicMetadata) -> None:
+        """Read the delayed jobs and duplicates of a backlog if they are few, so that they do not count as ready."""
+        indexes = range(topic.partition_count)
+        if ends := self._to_catch_up(indexes, 0):
+            await self._catch_up(ends, 0, self._clock.monotonic() + _CATCH_UP_TURN_S)
+        ready_max = 2 * _read_ahead_count(topic)
+        for index in indexes:
+            choose = partial(self._lookahead.doubtful_range, index, self._end(index), ready_max)
+            await self._read_out_of_turn(index, choose)
+
+    async def read_jobs(self, index: int, offsets: list[int]) -> None:
+        """Read these ascending offsets of a backlog with priorities, and little else. Raises: as `fill`."""
+        if not self._state.has_priorities:
+            return
+        end = min(self._end(index), offsets[-1] + 1)
+        while self._lookahead.position(index) < end:
+            if await self._catch_up({index: end}, 0, self._clock.monotonic() + _CATCH_UP_TURN_S):
+                break
+        await self._read_out_of_turn(index, partial(self._lookahead.range_with, index, self._end(index), offsets))
+
+    async def _read_out_of_turn(self, index: int, choose: Callable[[], Range | None]) -> None:
+        """Read the ranges that `choose` returns, until there is none."""
+        while choose():
+            async with self.lock:
+                if (unread := choose()) is None:  # it was read during the wait for the lock
+                    return
+                await self._read_chunk(self._queue.topic(), index, unread, self._should_give_way)
+            self._queue.wake()
+            if self._damage.unread(index, unread.start).start == unread.start:
+                return
+            await asyncio.sleep(0)
+
+    async def read_duplicates(self) -> None:
+        """Merge what has just arrived into the unique jobs that are about to start. Raises: as `fill`."""
+        if behind := self._behind(self._with_capacity(self._queue.topic())):
+            await self._read(behind)
+        if self._queue.gate.has_unexamined_jobs:
+            await self._queue.gate.settle(until=lambda: not self._queue.gate.has_unexamined_jobs)
+
+    async def read_latest(self) -> None:
+        """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
+        topic = self._queue.topic()
+        if behind := self._behind(self._with_capacity(topic)):
+            await self._read(behind)
+        for index in range(topic.partition_count):
+            await self.held_back.read(index, chunk_count=1)
+        await self.backlog.measure(topic, again=False)
+
+    def may_have_unread_delays(self, index: int, end: int) -> bool:
+        """Whether a partition that ends at this offset may have delayed jobs that the queue has not read."""
+        stretches = self._state.partitions[index].stretches
+        return self._lookahead.position(index) < end or any(one.has_delays for one in stretches)
+
+    def can_read(self, index: int, offset: int) -> bool:
+        """Whether a partition has unread messages up to this offset that the queue could read now."""
+        return self._position(index) <= offset and bool(self._behind([index]))
+
+    async def read_through(self, index: int, offset: int) -> None:
+        """Read a partition up to and including this offset, or to its end. Raises: as `fill`."""
+        while self.can_read(index, offset):
+            await self._read([index])
+            await asyncio.sleep(0)
+        await self.held_back.read(index, through=offset)
+
+    async def read_next_chunk(self, index: int) -> None:
+        """Read the first unread messages of a partition. The caller must hold `lock`. Raises: as `fill`."""
+        await self._read_chunk(self._queue.topic(), index, self._damage.unread(index), lambda: False)
+
+    # -- in the background ---------------------------------------------------------------------------------------------
+
+    async def _follow(self) -> None:
+        loop = asyncio.get_running_loop()
+        read_s = float("-inf")
+        while True:
+            try:
+                indexes = self._with_capacity(self._queue.topic())
+                if not self._behind(indexes):
+                    if not await self._wait(indexes):
+                        continue
+                    if not self._queue.waiters and (pause_s := read_s + _IDLE_PAUSE_S - loop.time()) > 0:
+                        await self._wait([], pause_s)  # a worker that starts to wait interrupts this
+                        continue
+
+                if not self._queue.waiters:
+                    async with self._queue.context.reader.idle_turns:
+                        await asyncio.sleep(0)
+                await self._read(indexes)
+                read_s = loop.time()
+                await asyncio.sleep(0)
+            except LogMQError:
+                await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
+
+    async def _catch_up_alone(self) -> None:
+        with suppress(LogMQError):  # a worker that asks gets the error itself
+            topic = self._queue.topic()
+            with suppress(PartitionUnreadable):
+                await self.refresh()
+            while ends := self._to_catch_up(range(topic.partition_count), 1):
+                if await self._catch_up(ends, 1, self._clock.monotonic() + _CATCH_UP_TURN_S):
+                    break
+            self._catch_up_end_s = None
+
+    async def _wait(self, indexes: list[int], timeout_s: float | None = None) -> bool:
+        """Wait for new messages in these partitions. Returns False after the timeout or an interruption."""
+        uncommitted = self._queue.settings.reads_uncommitted
+        try:
+            async with asyncio.timeout(timeout_s) as timeout:
+                self._watch = timeout, indexes, uncommitted
+                if not indexes:
+                    await asyncio.get_running_loop().create_future()
+                elif self._logs.alone:
+                    await self._queue.context.ends.watch(self._queue.topic(), self._receive)
+                else:  # other brokers may lead the partitions, and a lock has to be stored before its jobs are sent
+                    cursors = {self.backlog.partition(index): self._position(index) for index in indexes}
+                    await self._logs.records.wait_any(cursors, None, uncommitted=uncommitted)
+        except TimeoutError:
+            return False
+        finally:
+            self._watch = None
+        return True
+
+    def _receive(self, arrivals: Arrivals) -> bool:
+        """See `Receive`. Raises: UnknownTopic."""
+        is_handed_over = self._hand_over(arrivals)
+        if not is_handed_over:
+            self._watch = None  # now, since a take may come before the task goes on
+        return is_handed_over
+
+    def _hand_over(self, arrivals: Arrivals) -> bool:
+        queue = self._queue
+        if not queue.waiters or self.lock.locked():
+            return False
+        topic = queue.topic()
+        found = []
+        for index in arrivals.indexes:  # all of them first, since any may have a more urgent job
+            if (arrival := arrivals.after(topic, index, self._state.partitions[index].cursor)) is None:
+                return False
+            found.append(arrival)
+
+        if len(found) > 1 and sum([len(one.messages.found) for one in found]) > next(iter(queue.waiters)).credit:
+            return False  # a take gives the worker as many as it can have
+
+        queue.advance()
+        for arrival in found:
+            if not queue.hand_over(arrival):
+                return False
+            self.admission.arrived_ms[arrival.partition] = self.admission.read_ms[arrival.partition] = arrival.time_ms
+        return True
+
+    @property
+    def is_at_end(self) -> bool:
+        """Whether it waits for new messages, and so has none to read."""
+        return self._watch is not None and bool(self._watch[1])
+
+    def watch_again(self) -> None:
+        """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
+        topic = self._queue.topic()
+        uncommitted = self._queue.settings.reads_uncommitted
+        if self._watch is not None and self._watch[1:] != (self._with_capacity(topic), uncommitted):
+            self._interrupt()
+
+    def restart(self) -> None:
+        """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
+        self.admission.arrived_ms.clear()
+        self.admission.read_ms.clear()
+        self.held_back.forget()
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        if self._watch is not None and not self._watch[0].expired():
+            self._watch[0].reschedule(0)
+        self._watch = None
+
+    def tidy(self) -> None:
+        """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
+        topic = self._queue.topic()
+        state = self._state
+        self.watch_again()
+        if state.has_priorities and self._has_backlog(topic):
+            self._catching_up.start()  # so that little is left to search when a busy worker comes back
+        self.held_back.tidy()
+        self.isolation.release()
+        for index, jobs in state.partitions.items():
+            start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
+            self._damage.forget_before(index, start)
+            if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
+                before = jobs.waiting_count + jobs.gaps_length
+                self._queue.apply(Purged(state.number, index, start))
+                after = jobs.waiting_count + jobs.gaps_length
+                self.admission.report_lost(before - after, f"partition {index} was cut off at offset {start}")
+        self._damage.report()
+        self._forget_old_ids(topic, _IDS_AT_ONCE)
+
+    def _forget_old_ids(self, topic: TopicMetadata, count_max: int) -> None:
+        behind = self._behind(range(topic.partition_count))
+        horizon_ms = min([self.admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
+        self._state.dedup_ids.forget(horizon_ms - self._queue.settings.dedup_window_ms, count_max)
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+
+    async def _read(self, indexes: list[int]) -> None:
+        """Read one chunk of each of these partitions. If one cannot be read, the others still are."""
+        failure = None
+        async with self.lock:
+            behind = self._behind(indexes)
+            prefetcher = Prefetcher(self._logs.records, behind, self._planned)
+            for number, index in enumerate(behind):
+                if number and self._catch_up_count and self._should_give_way():
+                    break
+                try:
+                    await prefetcher.before(number)
+                    await self._read_chunk(
+                        self._queue.topic(), index, self._damage.unread(index), self._should_give_way
+                    )
+                except READ_FAILURES as error:
+                    failure = error
+        self._queue.wake()
+        if failure is not None:
+            raise failure
+        if self.admission.has_gated:
+            self.admission.has_gated = False
+            await self._queue.gate.settle()  # or it would read the whole backlog before any of these jobs is ready
+
+    def _planned(self, index: int) -> PlannedRead:
+        return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)
+
+    async def _read_chunk(self, topic: TopicMetadata, index: int, unread: Range, may_stop: Callable[[], bool]) -> None:
+        """Read the first chunk of a range. If that takes several steps, `may_stop` is asked between them."""
+        queue = self._queue
+        jobs = self._state.partitions[index]
+        bounds = self.backlog.bounds(index)
+        reader = queue.context.reader
+        cursor = unread.start
+        uncommitted = queue.settings.reads_uncommitted
+        try:
+            window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted)
+        except Damaged as error:
+            self._skip_damaged(index, damaged_range(error, cursor))
+            return
+        except OffsetOutOfRange as error:
+            end = min(unread.end, max(cursor + 1, error.log_start_offset))
+            self.admission.report_lost(end - cursor, f"in partition {index}, {error}")
+            queue.apply(self._progress(index, unread, end))
+            return
+        self.backlog.note_read(index, window)
+        if uncommitted:
+            self.isolation.note_uncommitted(index, window)
+        is_in_turn = not jobs.stretches or cursor == self._position(index)
+        was_empty = not jobs.ready.count
+        anchors = self._anchors(index, window, bounds)
+        async for found, next_offset in scan(window, unread, needs_keys=queue.chains.orders is not None):
+            queue.topic()  # it may have been replaced while it was read
+            end = max(cursor, next_offset)
+            id_count = len(self._state.dedup_ids)
+            self.admission.enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
+            if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
+                self._forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
+            if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
+                break
+        if was_empty and jobs.ready.count and window.is_complete:
+            reader.keep((topic.id, index), window)
+
+    def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
+        """The row, still without jobs, for having read a range up to `end`."""
+        jobs = self._state.partitions[index]
+        end = min(end, unread.end)
+        if unread.end <= jobs.cursor:
+            return MessagesRead(self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, end))
+        gaps = [*jobs.gaps, Range(jobs.cursor, unread.start)] if unread.start > jobs.cursor else None
+        return MessagesRead(self._state.number, index, end, gaps=gaps, anchors=anchors)
+
+    def _skip_damaged(self, index: int, damaged: Range) -> None:
+        """Go on after a damaged range, and leave a gap for what has not been read of it."""
+        jobs = self._state.partitions[index]
+        self._damage.note(index, damaged)
+        if damaged.end > jobs.cursor:
+            gaps = [*jobs.gaps, Range(jobs.cursor, damaged.end)]
+            if len(gaps) > 1 and gaps[-2].end == jobs.cursor:
+                gaps[-2:] = [Range(gaps[-2].start, damaged.end)]
+            self._queue.apply(MessagesRead(self._state.number, index, damaged.end, gaps=gaps))
+        self._damage.report()
+
+    def _anchors(self, index: int, window: Window, bounds: Bounds | None) -> list[Anchor] | None:
+        """The partition's anchors after this chunk. The early one is replaced when its message has been deleted."""
+        latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
+        if latest is None:
+            return None
+        start = bounds.log_start_offset if bounds else 0
+        kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
+        return [kept[0] if kept else window.anchor(0) or latest, latest]

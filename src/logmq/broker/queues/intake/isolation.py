@@ -1,0 +1,116 @@
+"""Applies `read_committed` to the jobs that a queue has read ahead while its group had `read_uncommitted`.
+
+The state does not say how a job was read, so those that it had when it was loaded are in doubt, too. Only jobs from
+transactional batches need a second look, which they get when they are handed out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.intake.backlog import Backlog
+from logmq.broker.queues.messages.reading import Selection, Window
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import Lock, Range
+from logmq.errors import Damaged, OffsetOutOfRange
+from logmq.limits import READ_SIZE
+from logmq.records.batches import TRANSACTIONAL
+
+
+class Isolation:
+    """Keeps the messages of open and aborted transactions from the workers of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue, backlog: Backlog) -> None:
+        self._queue = queue
+        self._backlog = backlog
+        self._partitions = queue.state.partitions
+        self._doubtful_ends = {index: jobs.cursor for index, jobs in self._partitions.items()}
+        """For each partition, the offset before which jobs may have been read uncommitted."""
+        self._unswept: dict[int, int] = {}
+        """For each partition, from where the waiting jobs are known to include uncommitted ones."""
+        self._held: dict[int, int] = {}
+        """For each partition, from where jobs were set aside because of an open transaction."""
+        self._committed: dict[int, Range] = {}
+        """For each partition, the batch that was last found to be committed."""
+
+    def note_uncommitted(self, index: int, window: Window) -> None:
+        """Note that the queue is about to get the jobs of a chunk that was read uncommitted."""
+        self._doubtful_ends[index] = max(self._doubtful_ends.get(index, 0), window.chunk.next_offset)
+        if index not in self._unswept and any(header.attributes & TRANSACTIONAL for _, header in window.headers):
+            self._unswept[index] = window.chunk.first_offset
+
+    def is_in_doubt(self, index: int, selection: Selection) -> bool:
+        """Whether some of these messages may have been read uncommitted, although the group must not get such."""
+        if not selection.found or selection.found[0] >= self._doubtful_ends.get(index, 0):
+            return False
+        return not self._queue.settings.reads_uncommitted
+
+    async def check(self, lock: Lock, selection: Selection) -> None:
+        """Take those jobs from a new lock that its worker must not get, if `is_in_doubt`. Raises: Unavailable."""
+        index = lock.partition
+        offsets = selection.found
+        end = self._doubtful_ends[lock.partition]
+        bounds = self._backlog.bounds(index)
+        stable = NEVER if bounds is None else bounds.last_stable_offset
+        for batch in selection.transactional:
+            if batch.start < min(stable, end) and batch != self._committed.get(index):
+                hidden, _ = await self._hidden(index, batch.start, 1)
+                if not hidden or hidden[0].start > batch.start:
+                    self._committed[index] = batch
+                for one in hidden:
+                    if aborted := [offset for offset in lock.attempts if one.start <= offset < one.end]:
+                        self._queue.finish(index, aborted)
+                    await self._drop_waiting(index, one)
+        if stable < end and offsets[-1] >= stable:
+            self._queue.give_back(lock, [offset for offset in lock.attempts if stable <= offset < end])
+            while self._queue.set_some_aside(index, Range(stable, end)):
+                self._held[index] = min(self._held.get(index, NEVER), stable)
+                await asyncio.sleep(0)
+
+    def release(self) -> None:
+        """Make the jobs ready again that an open transaction no longer holds back."""
+        for index, start in list(self._held.items()):
+            if (bounds := self._backlog.bounds(index)) and (end := self._backlog.end_of(bounds)) > start:
+                self._queue.take_back(index, Range(start, end))
+                self._held[index] = end
+                if end >= self._doubtful_ends[index]:
+                    del self._held[index]
+
+    async def sweep(self) -> None:
+        """Drop the waiting jobs of aborted transactions now, so that they are not counted. Raises: Unavailable."""
+        for index in list(self._unswept):
+            while not self._queue.settings.reads_uncommitted and (start := self._unswept.get(index)) is not None:
+                bounds = self._backlog.bounds(index)
+                waiting = self._partitions[index].waiting
+                start = min([one.first_offset(max(start, bounds.log_start_offset if bounds else 0)) for one in waiting])
+                if start >= self._doubtful_ends[index]:
+                    del self._unswept[index]
+                    break
+                hidden, end = await self._hidden(index, start, READ_SIZE)
+                if end <= start:
+                    break
+                for one in hidden:
+                    await self._drop_waiting(index, one)
+                self._unswept[index] = end
+                await asyncio.sleep(0)
+
+    async def _hidden(self, index: int, offset: int, size_max: int) -> tuple[list[Range], int]:
+        """The ranges without committed messages in a chunk from this offset on, and the end of the chunk."""
+        queue = self._queue
+        try:
+            window = await queue.context.reader.read(queue.topic(), index, offset, size_max, uncommitted=False)
+        except Damaged as error:
+            return [], error.next_offset
+        except OffsetOutOfRange as error:
+            return [], error.log_start_offset
+        queue.topic()  # it may have been replaced while it was read
+        starts = [offset, *[header.next_offset for _, header in window.headers]]
+        ranges = map(Range, starts, [*window.offsets, window.chunk.next_offset])
+        return [one for one in ranges if one.start < one.end], window.chunk.next_offset
+
+    async def _drop_waiting(self, index: int, aborted: Range) -> None:
+        for waiting in self._partitions[index].waiting:
+            while offsets := waiting.offsets_in(*aborted, JOBS_PER_STEP):
+                self._queue.finish(index, offsets)
+                await asyncio.sleep(0)

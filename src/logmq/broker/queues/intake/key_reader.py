@@ -1,0 +1,97 @@
+"""Reads the keys of a queue's unfinished jobs, for a group that runs keys in order.
+
+The chains of keys are not stored, so they are rebuilt after a queue is loaded, as far as workers need them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Collection
+from itertools import filterfalse
+
+from logmq.broker.queues.core.key_order import KeyOrder, Keys
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.intake import Intake
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import Range
+
+ReadKeys = Callable[[int, list[int]], Awaitable[Keys]]
+"""See `DeadLetters.keys`."""
+
+_KEYS_AT_ONCE = 2_000
+
+
+class KeyReader:
+    """Puts the jobs that a queue already has into their chains. `Admission` does so for new ones. Not thread-safe."""
+
+    def __init__(self, queue: Queue, intake: Intake, keys_of: ReadKeys) -> None:
+        self._queue = queue
+        self._state = queue.state
+        self._intake = intake
+        self._keys_of = keys_of
+
+    async def read(self, partitions: Collection[int] | None) -> None:
+        """Put unfinished jobs into the chains of their keys, until one of these partitions has a job that may start.
+
+        If it is cancelled, the next call continues. Raises: as `Intake.fill`.
+        """
+        queue = self._queue
+        while queue.needs_keys(partitions):
+            async with self._intake.lock:
+                if queue.chains.orders is None and queue.settings.is_ordered:
+                    queue.chains.start()
+                lacking = [(one.known_end, index) for index, one in (queue.chains.orders or {}).items() if one.unread]
+                if queue.chains.orders is not None and lacking:
+                    _, index = min(lacking)  # so the partitions take turns
+                    await self._read_next_keys(index, queue.chains.orders[index])
+            await asyncio.sleep(0)
+
+    async def _read_next_keys(self, index: int, order: KeyOrder) -> None:
+        jobs = self._state.partitions[index]
+        unread = order.unread
+        assert unread is not None
+        if self._intake.can_read(index, jobs.cursor - 1):  # a gap may have any key
+            await self._intake.read_next_chunk(index)
+            return
+
+        # A running job holds up the earlier ones of its key too, so those come first.
+        running = sorted([offset for offset in jobs.running if unread.start <= offset < unread.end])
+        while not order.knows_running and running:
+            read_end = await self._add_keys(index, order, running[:_KEYS_AT_ONCE])
+            del running[: bisect_left(running, read_end)]
+            await asyncio.sleep(0)
+        if order.unread is not unread:  # more jobs have come back meanwhile
+            return
+        order.knows_running = True
+
+        lists = jobs.ready, jobs.blocked, jobs.delayed, jobs.gated
+        offsets = sorted([offset for waiting in lists for offset in waiting.offsets_in(*unread, _KEYS_AT_ONCE)])
+        del offsets[_KEYS_AT_ONCE:]
+        end = await self._add_keys(index, order, offsets) if offsets else unread.end
+        if order.unread is unread:
+            order.unread = Range(end, unread.end) if end < unread.end else None
+
+    async def _add_keys(self, index: int, order: KeyOrder, offsets: list[int]) -> int:
+        """Put the first of these jobs into their chains, or all. Returns the offset up to which it has."""
+        queue = self._queue
+        jobs = self._state.partitions[index]
+        lacking = order.lacking(offsets)
+        keys = await self._keys_of(index, lacking) if lacking else {}
+        if (queue.chains.orders or {}).get(index) is not order:
+            return NEVER
+
+        first, end = offsets[0], offsets[-1] + 1
+        read = list(keys)
+        finished = keys.keys() - (jobs.running.keys() & keys.keys())
+        for waiting in (jobs.ready, jobs.blocked, jobs.delayed, jobs.gated):
+            finished.difference_update(waiting.offsets_in(first, end) if finished else ())
+        for offset in finished:
+            del keys[offset]
+        order.add(keys, jobs.running.keys())
+
+        followers = order.followers(read)
+        if len(followers) < len(read):
+            jobs.ready.add(jobs.blocked.pop(filterfalse(set(followers).__contains__, read)))
+        jobs.blocked.add(jobs.ready.pop(followers))
+        return lacking[len(read)] if len(read) < len(lacking) else end

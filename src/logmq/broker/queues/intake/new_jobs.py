@@ -1,0 +1,65 @@
+"""Sorts the messages that a queue has just read into the lists of its state."""
+
+from __future__ import annotations
+
+from itertools import compress
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.messages.scanning import Message, RankedRun, Run
+from logmq.broker.queues.state.changes import MessagesRead
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.values import Failure
+
+
+class NewJobs:
+    """What one step of reading has found in a partition. Messages are added in the order of their offsets."""
+
+    def __init__(self) -> None:
+        self.ready = Columns()
+        self.delayed = Columns()
+        self.gated = Columns()
+        """These are also in `delayed`. Their values are those of `PartitionState.conditional`."""
+        self.deadlines = Columns()
+        self.failed: dict[int, Failure] = {}
+        self.messages: list[Message] = []
+        """The jobs that were not added in runs."""
+        self.duplicates: list[Message] = []
+        self.dedup_ids: dict[bytes, int] = {}
+        self._priorities = Columns()
+
+    def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
+        """Add jobs that are ready at once."""
+        self.ready.append_run(run.offsets, arrived_ms)
+        if isinstance(run, RankedRun):
+            offsets = list(compress(run.offsets, run.priorities))
+            self._priorities.extend(Columns(offsets, filter(None, run.priorities), bytes(2 * len(offsets))))
+
+    def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
+        """Add a job by its headers."""
+        if message.relative_headers:
+            message = message.arrived_at(arrived_ms)
+        offset = message.first_offset
+        conditions = message.conditions
+        due_ms = max(arrived_ms, message.due_ms or 0)
+        self.messages.append(message)
+        if message.priority:
+            self._priorities.append(offset, message.priority)
+        if conditions.expires_ms is not None:
+            self.deadlines.append(offset, conditions.expires_ms)
+        if conditions.involve_other_jobs:
+            self.gated.append(offset, arrived_ms if conditions.after else NEVER)
+        (self.delayed if due_ms > now_ms or conditions.involve_other_jobs else self.ready).append(offset, due_ms)
+
+    def added_to(self, progress: MessagesRead) -> MessagesRead:
+        """The row that stores the jobs."""
+        return replace(
+            progress,
+            ready=self.ready.pack(),
+            delayed=self.delayed.pack(),
+            failed=self.failed,
+            priorities=self._priorities.pack(),
+            gated=self.gated.offsets.tolist(),
+            conditional=self.gated.pack(),
+            deadlines=self.deadlines.pack(),
+        )

@@ -1,0 +1,393 @@
+"""Moves failed jobs to the dead-letter topic exactly once, and reads them back.
+
+The topic may be led by another broker, or be missing or full, so a move has three steps:
+
+    1. store `Moving`    which jobs go where, under which producer id and epoch
+    2. append them       as one batch of that idempotent producer
+    3. store `Buried`    their offsets in the dead-letter topic
+
+After a crash, whoever loads the queue repeats step 2, and the topic recognizes the batch if it has it already. Until
+step 3 the jobs are listed as dead, are never handed out, and keep retention from deleting their messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from itertools import islice
+
+from msgspec.structs import replace
+
+from logmq.broker.consuming.records import size_of
+from logmq.broker.producer_ids import OutboxProducer
+from logmq.broker.queues.core.holds import age_max_ms
+from logmq.broker.queues.core.key_order import Keys
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.intake.damage import Damage
+from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
+from logmq.broker.queues.letters.letter_topics import dead_letter_topic, is_name_taken, settings_for
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.changes import Buried, Failed, MessagesRead, Moving
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.values import Destination, Failure, Move
+from logmq.broker.topics import may_have_had_id
+from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.errors import (
+    Damaged,
+    InvalidSetting,
+    KeyMissing,
+    LogMQError,
+    MessageTooLarge,
+    ProducerError,
+    TopicExists,
+    UnknownTopic,
+    ValuesOnly,
+)
+from logmq.limits import DEAD_LETTER_RETRY_S, DEAD_LETTERS_AT_ONCE, READ_SIZE
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records.records import BatchRecord, batch_of, encode_fields
+from logmq.storage.calls import all_stored
+from logmq.storage.engine import Append, ProducerBatch
+from logmq.storage.waiters import set_outcome
+from logmq.wire.jobs import JobId
+
+REASON_HEADER = HEADER_PREFIX + "message"
+_TIME_HEADER = HEADER_PREFIX + "timestamp"
+"""Only a dead letter that is a copy of its message has it."""
+
+_QUOTA_PAUSE_S = 0.5
+"""How often a queue looks at the letters that wait for a quota."""
+
+
+def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
+    """The message that a dead letter was made from."""
+    sent = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
+    headers = tuple([one for one in letter.headers if not one[0].startswith(HEADER_PREFIX)])
+    return replace(letter, offset=offset, timestamp_ms=int(sent[-1]) if sent else -1, headers=headers)
+
+
+class DeadLetters:
+    """The dead letters of one queue. Belongs to the event loop's thread."""
+
+    def __init__(self, queue: Queue, damage: Damage) -> None:
+        self.lookup = LetterLookup(queue)
+        self.lock = asyncio.Lock()
+        """Held during a move, and by whoever else changes failed jobs."""
+        self._queue = queue
+        self._damage = damage
+        self._state = queue.state
+        self._context = queue.context
+        self._logs = queue.context.logs
+        self._moving = queue.chore("moving dead letters", self._run)
+        self._waiting: list[asyncio.Future[None]] = []
+        self._producer = OutboxProducer(self._context.new_producer_id)
+        self._starts: dict[Destination, int] = {}
+        """Where each dead-letter partition began when it was last checked."""
+        self._has_usual_name = False
+        """Whether the usual name of the automatic topic is known to be this queue's."""
+        queue.owner.after(Failed, lambda _: self._start())
+        queue.owner.after(MessagesRead, lambda change: change.failed and self._start())
+        self._start()
+
+    def close(self) -> None:
+        """Let go of those who wait for a move."""
+        self._release(self._waiting)
+
+    def topic_name(self) -> str | None:
+        """The dead-letter topic that the settings name now."""
+        group = self._state.group
+        topic = self._state.topic
+        entry = self._context.registry.of_group(group).get(topic)
+        is_unique = entry is not None and entry.has_unique_name
+        return dead_letter_topic(group, topic, self._queue.settings.dead_letter_topic, is_unique=is_unique)
+
+    async def choose_name(self) -> None:
+        """Take a unique name for the automatic topic if another queue has the usual one. Raises: Unavailable."""
+        group = self._state.group
+        topic = self._state.topic
+        if not self._has_usual_name and self.topic_name() == dead_letter_topic(group, topic, AUTOMATIC):
+            self._has_usual_name = not await is_name_taken(self._context, group, topic)
+            if not self._has_usual_name:
+                await self._context.registry.update(group, topic, has_unique_name=True)
+
+    def _start(self) -> None:
+        if self._has_work():
+            self._moving.start()
+
+    async def wait(self) -> None:
+        """Wait until the jobs that have failed so far are moved, unless something is in the way."""
+        if self._moving.is_running and "dead letters" not in self._queue.problems and self._queue.closed is None:
+            self._waiting.append(asyncio.get_running_loop().create_future())
+            await self._waiting[-1]
+
+    def _has_work(self) -> bool:
+        has_failed = any(jobs.failed for jobs in self._state.partitions.values())
+        return self._queue.closed is None and (has_failed or self._state.move is not None)
+
+    def _release(self, waiting: list[asyncio.Future[None]]) -> None:
+        for future in waiting:
+            set_outcome(future, None, None)
+
+    async def _run(self) -> None:
+        while self._has_work():
+            waiting = self._waiting
+            self._waiting = []
+            try:
+                async with self.lock:
+                    is_throttled = await self._move_all()
+            except LogMQError as error:
+                problem = f"dead letters stay in the queue until they can be stored in {self.topic_name()}: {error}"
+                self._queue.report_problem("dead letters", problem)
+                self._release(waiting + self._waiting)
+                await asyncio.sleep(DEAD_LETTER_RETRY_S)
+            else:
+                self._queue.problems.pop("dead letters", None)
+                if is_throttled:
+                    self._release(waiting)
+                    await asyncio.sleep(_QUOTA_PAUSE_S)
+            finally:
+                self._release(waiting)
+        self._queue.problems.pop("dead letters", None)
+        self._release(self._waiting)
+        self._waiting = []
+        self._queue.payers.clear()
+
+    # -- moving ------------------------------------------------------------------------------------------------------
+
+    async def _move_all(self) -> bool:
+        """Move the jobs that have failed by now. Returns whether some have to wait for a user's quota.
+
+        Raises: LogMQError, after moving all that can be moved.
+        """
+        if self._state.move is not None:
+            await self._resume(self._state.move)
+        self._queue.advance()
+        await self.choose_name()
+        if (name := self.topic_name()) is None:
+            for (index, _), offsets in self._failed().items():
+                self._queue.finish(index, offsets)
+            self._queue.wake()
+            return False
+        target = await self._open_target(name)
+        refusal = None
+        is_throttled = False
+        for (index, user), offsets in self._failed().items():
+            position = 0
+            while position < len(offsets) and not self._charge(user, 0):
+                letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
+                position += len(letters)
+                refusals = {
+                    offset: self._unread(index, offset, letter) or _refusal(target, letter)
+                    for offset, letter in letters.items()
+                }
+                refusal = next(filter(None, refusals.values()), refusal)
+                if fitting := {offset: letters[offset] for offset, error in refusals.items() if error is None}:
+                    await self._move(index, fitting, Destination(name, target.id, index % target.partition_count))
+                    self._charge(user, sum(map(size_of, fitting.values())))
+            is_throttled |= position < len(offsets)
+        if refusal is not None:
+            raise refusal
+        return is_throttled
+
+    def _failed(self) -> dict[tuple[int, str], list[int]]:
+        """The offsets of the failed jobs, by their partition and the user who pays for their letters."""
+        failed: dict[tuple[int, str], list[int]] = {}
+        payers = self._queue.payers
+        for index, jobs in self._state.partitions.items():
+            for offset in sorted(jobs.failed):
+                failed.setdefault((index, payers.get(JobId(index, offset), "") if payers else ""), []).append(offset)
+        return failed
+
+    def _charge(self, user: str, size: int) -> bool:
+        """Charge letters to a user's produce quota. Returns whether it is exceeded."""
+        users = self._context.users()
+        return bool(user and users is not None and users.charge_produce(user, size))
+
+    def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
+        """The damage that keeps a letter from having the copy of its message, for which it has to wait."""
+        damaged = self._damage.around(index, offset)
+        if damaged is None or not self._queue.settings.copies_dead_letters or _TIME_HEADER in dict(letter.headers):
+            return None
+        return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
+
+    async def _open_target(self, name: str) -> TopicMetadata:
+        source = self._queue.topic()
+        topics = self._logs.topics
+        if name == source.name:
+            raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
+        self._check_rights(name)
+        try:
+            target = await topics.find(name)
+        except UnknownTopic:
+            if self._queue.settings.dead_letter_topic != AUTOMATIC:
+                raise
+            settings = settings_for(self._context, self._state.group, source)
+            with suppress(TopicExists):
+                await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
+            target = await topics.find(name)
+        target = await topics.conversions.prepare_for_keys(name)
+        if target.format is Format.PLAIN:
+            raise ValuesOnly(name, "headers", "headers")
+        return target
+
+    def _check_rights(self, target: str) -> None:
+        """Dead letters are copied with the rights of the user who named their topic. Raises: InvalidSetting."""
+        users = self._context.users()
+        source = self._state.topic
+        if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
+            user, address = named_by
+            if users is None or not users.may_copy(user, address, source, target):
+                reason = f"it was set by {user}, who needs the rights to read {source} and to write to {target}"
+                raise InvalidSetting(DEAD_LETTER_TOPIC, reason)
+
+    async def _letters(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
+        """The dead letters for the first of these failed jobs, as many as make a batch."""
+        records = await self.messages(index, offsets)
+        failed = self._state.partitions[index].failed
+        return {offset: self._letter(index, offset, record, failed[offset]) for offset, record in records.items()}
+
+    def _letter(self, index: int, offset: int, record: BatchRecord | None, failure: Failure) -> BatchRecord:
+        facts = {"delivery.count": failure.attempts, "message": failure.reason}
+        record = record if self._queue.settings.copies_dead_letters else None
+        if record is not None:
+            facts["timestamp"] = record.timestamp_ms
+        added = (*job_headers(self._state, JobId(index, offset)), *[header(name, fact) for name, fact in facts.items()])
+        if record is None:
+            return BatchRecord(0, 0, None, None, added)
+        return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
+
+    async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
+        producer_id, epoch = await self._producer.next()
+        move = Move(index, list(letters), destination, producer_id, epoch)
+        self._queue.apply(Moving(self._state.number, move))
+        await self._append(move, list(letters.values()))
+
+    async def _resume(self, move: Move) -> None:
+        """Finish a move that was interrupted, or give it up if it can no longer have an effect."""
+        letters: dict[int, BatchRecord] = {}
+        topic = await self.lookup.topic_of(move.destination)
+        if topic is not None and topic.format is Format.BATCH and may_have_had_id(topic, move.destination.topic_id):
+            move = replace(move, destination=move.destination._replace(topic_id=topic.id))
+            while len(letters) < len(move.offsets):
+                letters |= await self._letters(move.partition, move.offsets[len(letters) :])
+            with suppress(ProducerError):  # only a state that was lost and is out of date can have an old epoch
+                await self._append(move, list(letters.values()))
+        if self._state.move is not None:
+            self._queue.apply(Moving(self._state.number, None))
+
+    async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
+        await self._queue.log.flush()
+        count = len(letters)
+        now_ms = self._queue.context.clock.now_ms()
+        keys, values, headers = zip(*[(one.key, one.value, one.headers) for one in letters], strict=True)
+        data = batch_of(
+            body=encode_fields(keys, values, headers, [0] * count, range(count)),
+            base_offset=0,
+            last_offset_delta=count - 1,
+            record_count=count,
+            base_timestamp_ms=now_ms,
+            max_timestamp_ms=now_ms,
+            producer=(move.producer_id, move.epoch, 0),
+        )
+        partition = TopicPartition(move.destination.topic, move.destination.partition)
+        append = Append(
+            partition, data, (0,), (0,), count, now_ms, ProducerBatch(move.producer_id, move.epoch, 0, count)
+        )
+        (place,) = all_stored(await self._logs.records.append([append]))
+        failed = self._state.partitions[move.partition].failed
+        attempts = [failed[offset].attempts for offset in move.offsets]
+        jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
+        self._queue.apply(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
+        for offset in move.offsets if self._queue.payers else ():
+            self._queue.payers.pop(JobId(move.partition, offset), None)
+        self._queue.wake()  # it hands out nothing while too many jobs have failed
+
+    # -- reading -----------------------------------------------------------------------------------------------------
+
+    async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
+        """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
+        letter = await self.lookup.letter_of(JobId(index, offset))
+        if letter is None or _TIME_HEADER not in dict(letter.headers):
+            return None
+        # Each failure makes a new letter, so without this a limited queue could keep the message for ever.
+        message = original_of(letter, offset)
+        age_ms = age_max_ms(self._context, self._state.group, self._queue.topic())
+        if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms:
+            return message
+        return None
+
+    async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
+        """The messages of the first of these jobs, from the topic or else from their dead letters."""
+        return await self._messages(Selection(READ_SIZE), index, offsets)
+
+    async def keys(self, index: int, offsets: list[int]) -> Keys:
+        """The keys of the same messages, most of which are not decoded. One that cannot be read has None."""
+        keys: Keys = {}
+        selection = Selection(READ_SIZE, keys=keys)
+        records = await self._messages(selection, index, offsets)
+        if not records:
+            return keys
+        keys |= {offset: None if record is None else record.key for offset, record in records.items()}
+        return dict(sorted(keys.items()))
+
+    async def _messages(self, selection: Selection, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
+        await self._queue.context.reader.select_into(selection, self._queue.topic(), index, offsets)
+        for damaged in selection.damaged:
+            self._damage.note(index, damaged)
+        return {offset: record or await self.stand_in(index, offset) for offset, record in selection.records().items()}
+
+    # -- keeping -----------------------------------------------------------------------------------------------------
+
+    def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
+        """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
+        needed: dict[str, dict[int, int]] = {}
+        is_limited = self._context.registry.is_limited(self._state.group, self._state.topic)
+        for jobs in self._state.partitions.values() if self._queue.settings.holds_retention and not is_limited else ():
+            for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
+                if letters.count:
+                    offsets = needed.setdefault(topic, {})
+                    offsets[index] = min(offsets.get(index, NEVER), letters.lowest_value())
+        return needed
+
+    async def recover(self) -> None:
+        """Check the letters after a start, and give an automatic topic its settings back. Raises: LogMQError."""
+        await self.lookup.check()
+        await self.choose_name()
+        if self._queue.settings.dead_letter_topic == AUTOMATIC and (name := self.topic_name()) is not None:
+            topic = self._logs.topics.get(name)
+            if topic.is_found and not topic.overrides:
+                settings = settings_for(self._context, self._state.group, self._queue.topic())
+                await self._logs.topics.alter(name, overrides=settings)
+
+    async def forget_deleted(self) -> None:
+        """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
+        partitions = self._state.partitions
+        in_use = {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}
+        for destination in sorted([one for one in in_use if not one.is_lost]):
+            partition = TopicPartition(destination.topic, destination.partition)
+            start = NEVER
+            if (topic := await self.lookup.topic_of(destination)) is not None and topic.id == destination.topic_id:
+                await self._logs.refresh_bounds([partition])
+                start = self._logs.records.bounds(partition).log_start_offset
+            if start > self._starts.get(destination, 0):
+                for index in list(partitions):
+                    await self._forget_before(index, destination, start)
+                self._starts[destination] = start
+
+    async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
+        dead = self._state.partitions[index].dead[destination]
+        offset = 0
+        while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
+            if gone := [job for job, at, _ in some if at < start]:
+                self._queue.finish(index, gone)
+            offset = some[-1][0] + 1
+            await asyncio.sleep(0)
+
+
+def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:
+    """Why the dead-letter topic cannot take this letter; None if it can."""
+    if (size := size_of(letter)) > target.settings.message_size_max_bytes:
+        return MessageTooLarge(size, target.settings.message_size_max_bytes)
+    if target.settings.is_compacted and letter.key is None:
+        return KeyMissing(target.name)
+    return None

@@ -1,0 +1,151 @@
+"""The dead-letter topics that the broker creates: their names, their settings, and whose letters they have.
+
+Topic `orders` with group `eu.billing`, and topic `orders.eu` with group `billing`, have the same usual name. The queue
+that finds it taken gets a unique name instead. The headers of the first letter tell which queue a topic belongs to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+
+from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.reading import find_records
+from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.holds import age_max_ms
+from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, header
+from logmq.broker.queues.messages.split import body_of
+from logmq.broker.topic_logs import TopicLogs
+from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
+from logmq.limits import GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
+from logmq.log_relay import logger
+from logmq.model import TopicMetadata
+from logmq.records import batches
+from logmq.records.compression import CannotDecompress
+from logmq.records.records import MalformedRecord, encode_headers
+
+_log = logger(__name__)
+
+_HEADROOM_SIZE = 16 * KIB
+"""By how much a dead letter may be larger than its message."""
+_STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
+"""What is left of a name beside a hash."""
+
+
+def dead_letter_topic(group: str, topic: str, setting: str, *, is_unique: bool = False) -> str | None:
+    """The name of a queue's dead-letter topic, for this value of its group's setting."""
+    if setting != AUTOMATIC:
+        return setting or None
+    if is_unique:  # with a single dot, it cannot be the usual name of any queue
+        return name_with_hash("dlq." + f"{topic}-{group}".replace(".", "_"), f"{topic} {group}")
+    name = f"dlq.{topic}.{group}"
+    if _legal(name) == name and len(name) <= TOPIC_NAME_SIZE_MAX:
+        return name
+    return name_with_hash(name, name)
+
+
+def _legal(name: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._-]", "_", name)
+
+
+def name_with_hash(stem: str, identity: str) -> str:
+    """A legal name for a topic, which begins like `stem` and is unique to `identity`."""
+    return f"{_legal(stem)[:_STEM_SIZE_MAX]}-{sha256(identity.encode()).hexdigest()[:8]}"
+
+
+def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> dict[str, str]:
+    """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
+    age_ms = age_max_ms(context, group, source)
+    return {
+        "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)),
+        "cleanup.policy": "delete",
+        "retention.ms": "none" if age_ms is None else str(age_ms),
+        "retention.bytes": "none",
+    }
+
+
+async def is_name_taken(context: QueueContext, group: str, topic: str) -> bool:
+    """Whether the usual name of a queue's dead-letter topic belongs to another queue. Raises: Unavailable."""
+    if not (namesakes := set(_namesakes(group, topic))):
+        return False
+    with suppress(UnknownTopic):
+        letters = await context.logs.topics.find(str(dead_letter_topic(group, topic, AUTOMATIC)))
+        if (owner := await _owner_of(context.logs, letters)) is not None:
+            return owner in namesakes
+    entries = [context.registry.of_group(other_group).get(other_topic) for other_group, other_topic in namesakes]
+    return any(entry is not None and not entry.has_unique_name for entry in entries)
+
+
+def _namesakes(group: str, topic: str) -> Iterator[tuple[str, str]]:
+    """The groups and topics of the other queues that would have the same usual name."""
+    joined = f"{topic}.{group}"
+    for dot in re.finditer(r"\.", joined):
+        if dot.start() != len(topic):
+            yield joined[dot.end() :], joined[: dot.start()]
+
+
+async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] | None:
+    """The group and the topic that the first letter names; None if there is none that can be read."""
+    partition = letters.partitions()[0]
+    await logs.refresh_bounds([partition])
+    with suppress(Damaged, UnreadableBatch):
+        page = await find_records(logs, partition, logs.records.bounds(partition).log_start_offset, 1, KIB)
+        facts = dict(page.records[0].headers if page.records else ())
+        if (group := facts.get(HEADER_PREFIX + "group")) and (topic := facts.get(HEADER_PREFIX + "topic")):
+            return group.decode(errors="replace"), topic.decode(errors="replace")
+    return None
+
+
+async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
+    """The automatic topics that have letters of this topic and nothing else, also of queues that were deleted.
+
+    Raises: Unavailable.
+    """
+    stems = f"dlq.{topic}."[:_STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:_STEM_SIZE_MAX]
+    found = []
+    for name in [name for name in context.logs.topics.names() if name.startswith(stems)]:
+        with suppress(UnknownTopic):
+            letters = context.logs.topics.get(name)
+            group, source = await _owner_of(context.logs, letters) or ("", "")
+            names = [dead_letter_topic(group, topic, AUTOMATIC, is_unique=is_unique) for is_unique in (False, True)]
+            if source != topic or name not in names:
+                continue
+            if not _is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(
+                context.logs, letters, topic
+            ):
+                found.append(name)
+            else:
+                _log.warning(
+                    "kept the dead letters of a deleted topic, as their topic is shared", extra={"topic": name}
+                )
+    return found
+
+
+def _is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
+    return any(settings.own(group).get(DEAD_LETTER_TOPIC) == name for group in settings.names())
+
+
+async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
+    """Counting a header in the bytes is enough, and much faster than decoding the letters."""
+    mark = encode_headers([header("topic", topic)])[1:]  # without the number of headers
+    await logs.refresh_bounds(letters.partitions())
+    for partition in letters.partitions():
+        offset = logs.records.bounds(partition).log_start_offset
+        try:
+            while (chunk := await read(logs, partition, offset, READ_SIZE, uncommitted=True)).data:
+                for position, batch in batches.headers(chunk.data):
+                    body = body_of(batch, chunk.data[position : position + batch.size], SHOWN_BATCH_SIZE_MAX)
+                    if body.count(mark) < batch.record_count:
+                        return False
+                    if batch.compression:
+                        await asyncio.sleep(0)
+                offset = chunk.next_offset
+                await asyncio.sleep(0)
+        except (Damaged, CannotDecompress, MalformedRecord):
+            return False
+    return True

@@ -1,0 +1,168 @@
+"""Hands each commit to the queues that wait at the end of its topic.
+
+    commit --> one Arrival for each partition --> every waiting queue --> the worker that has waited longest
+
+The messages are read, checked and packed once for all queues, and a queue needs no task to pass them on. That works
+for ordinary messages, which are ready at once and in their order. A queue stops waiting when any others arrive, or
+when no worker has credit for them all. It then reads them from the log, as one that is behind does (intake.py).
+
+Under load, several commits are handed over together (coalescing.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+
+from msgspec import Struct
+
+from logmq.broker.queues.messages.coalescing import Coalescing
+from logmq.broker.queues.messages.reading import JobReader, Selection
+from logmq.broker.queues.state.job_list import pack_run
+from logmq.broker.queues.state.values import Anchor
+from logmq.broker.topic_logs import TopicLogs
+from logmq.clock import Clock
+from logmq.errors import LogMQError
+from logmq.limits import RECENT_COMMIT_SIZE_MAX
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.storage.waiters import set_outcome
+
+
+class Arrival(Struct, frozen=True):
+    """Ordinary messages at the end of a partition."""
+
+    partition: int
+    next_offset: int
+    log_start_offset: int
+    time_ms: int
+    messages: Selection
+    is_plain: bool
+    ready: bytes
+    """Their jobs, as packed `Columns`."""
+    anchor: Anchor
+
+
+class Arrivals:
+    """What has been committed to a topic since the last hand-over. It is read when the first queue asks for it."""
+
+    __slots__ = ("_found", "_read", "indexes")
+
+    def __init__(self, indexes: Collection[int], read: Callable[[TopicMetadata, int, int], Arrival | None]) -> None:
+        self.indexes = indexes
+        """The partitions that have changed."""
+        self._read = read
+        self._found: dict[tuple[int, int], Arrival | None] = {}
+
+    def after(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
+        """All messages from an offset on; None unless they are ordinary and in memory. Raises: as a read does."""
+        if (index, offset) not in self._found:
+            self._found[index, offset] = self._read(topic, index, offset)
+        return self._found[index, offset]
+
+
+Receive = Callable[[Arrivals], bool]
+"""Passes new messages on to workers. Returns False if the queue has to read some of them from the log."""
+
+
+class _TopicEnd:
+    """The queues that wait at the end of one topic, and the commits that have yet to be handed to them."""
+
+    __slots__ = ("changed", "coalescing", "is_gathering", "waiting", "watched")
+
+    def __init__(self) -> None:
+        self.waiting: dict[asyncio.Future[None], Receive] = {}
+        self.watched: list[TopicPartition] = []
+        self.changed: dict[int, int] = {}
+        """The number of those commits, by partition."""
+        self.is_gathering = False
+        """Whether a hand-over is scheduled."""
+        self.coalescing = Coalescing()
+
+
+class TopicEnds:
+    """The queues of a single broker that wait at the ends of their topics. Not thread-safe."""
+
+    def __init__(self, logs: TopicLogs, reader: JobReader, clock: Clock) -> None:
+        self._store = logs.led
+        self._reader = reader
+        self._clock = clock
+        self._loop = asyncio.get_running_loop()
+        self._ends: dict[str, _TopicEnd] = {}
+        """By topic."""
+
+    async def watch(self, topic: TopicMetadata, receive: Receive) -> None:
+        """Call `receive` after commits to a topic, until it returns False. Raises: what `receive` raises."""
+        if (end := self._ends.get(topic.name)) is None:
+            end = self._ends[topic.name] = _TopicEnd()
+        for index in range(len(end.watched), topic.partition_count):
+            end.watched.append(TopicPartition(topic.name, index))
+            self._store.watch(end.watched[index], self._on_commit)
+
+        fallen_behind: asyncio.Future[None] = self._loop.create_future()
+        end.waiting[fallen_behind] = receive
+        try:
+            await fallen_behind
+        finally:
+            del end.waiting[fallen_behind]
+            if not end.waiting:
+                del self._ends[topic.name]
+                for partition in end.watched:
+                    self._store.unwatch(partition, self._on_commit)
+
+    def has_news(self, topic: str) -> bool:
+        """Whether a commit to a topic has yet to be handed over."""
+        return topic in self._ends and bool(self._ends[topic].changed)
+
+    def _on_commit(self, partition: TopicPartition) -> None:
+        end = self._ends[partition.topic]
+        end.changed[partition.index] = end.changed.get(partition.index, 0) + 1
+        if end.is_gathering:
+            return
+        if len(end.watched) == 1:
+            self._hand_over(end)
+        else:  # in the next turn, since another partition of the commit may have more urgent jobs
+            end.is_gathering = True
+            self._loop.call_soon(self._hand_over, end)
+
+    def _hand_over(self, end: _TopicEnd) -> None:
+        arrivals = Arrivals(end.changed, self._read)
+        commit_count = max(end.changed.values()) if end.changed else 0
+        end.changed = {}
+        for fallen_behind, receive in end.waiting.items() if commit_count else ():
+            try:
+                if not fallen_behind.done() and not receive(arrivals):
+                    fallen_behind.set_result(None)
+            except Exception as error:
+                set_outcome(fallen_behind, None, error)
+
+        pause_s = end.coalescing.pause_after(self._loop.time(), commit_count, len(end.waiting))
+        end.is_gathering = pause_s > 0
+        if end.is_gathering:
+            self._loop.call_later(pause_s, self._hand_over, end)
+
+    def _read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
+        partition = TopicPartition(topic.name, index)
+        bounds = self._store.bounds(partition)
+        if not bounds.log_start_offset <= offset < bounds.last_stable_offset == bounds.high_watermark:
+            return None
+        try:
+            chunk = self._store.read_nowait(partition, offset, RECENT_COMMIT_SIZE_MAX, uncommitted=True)
+        except LogMQError:
+            return None  # reading the log finds this again, and deals with it
+        if chunk is None or chunk.first_offset != offset or chunk.next_offset != bounds.high_watermark:
+            return None
+
+        window = self._reader.window_of(topic, index, chunk)
+        if (messages := window.select_ordinary()) is None or (anchor := window.anchor(len(window.offsets) - 1)) is None:
+            return None
+        now_ms = self._clock.now_ms()
+        return Arrival(
+            partition=index,
+            next_offset=chunk.next_offset,
+            log_start_offset=bounds.log_start_offset,
+            time_ms=now_ms,
+            messages=messages,
+            is_plain=window.is_plain,
+            ready=pack_run(messages.found, now_ms),
+            anchor=anchor,
+        )

@@ -1,0 +1,300 @@
+"""Finds the jobs in a chunk of a topic, with their keys and job headers. Only batches with such headers are decoded."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import reduce
+from operator import attrgetter
+from typing import NamedTuple, TypeAlias
+
+from logmq.broker.queues.messages.reading import Window
+from logmq.broker.queues.messages.split import Split, body_of, reason_for
+from logmq.broker.queues.state.stretches import Stretch, append_stretch
+from logmq.broker.queues.state.values import Range
+from logmq.errors import InvalidJobHeader, UnreadableBatch
+from logmq.limits import DECOMPRESSED_SIZE_MAX
+from logmq.records.batches import CONTROL, BatchHeader
+from logmq.records.compression import CannotDecompress
+from logmq.records.job_headers import (
+    NO_CONDITIONS,
+    Conditions,
+    Headers,
+    counts_from_arrival,
+    may_have_dedup_ids,
+    may_have_delays,
+    may_have_job_headers,
+    priorities_in,
+    read_arrival,
+    read_conditions,
+    read_job_headers,
+    trailing_priorities,
+)
+from logmq.records.records import BatchRecord, MalformedRecord
+
+_INLINE_COUNT_MAX = 500
+"""Records that are decoded on the event loop, in some 5 ms."""
+_STEP_COUNT = 500
+_RUN_COUNT = 200
+"""Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
+_RANKED_PER_ITEM = 10
+"""Entering so many messages of a `RankedRun` takes as long as one `Message`."""
+_KEYS_PER_ITEM = 4
+"""The same for a `Run` with keys."""
+_STRETCHES_PER_CHUNK = 8
+"""A chunk whose batches differ more often becomes a single stretch."""
+_SAME_AGE_MS = 100
+"""Jobs that were sent one by one within this time are entered together, with the time of the first."""
+_attributes = attrgetter("attributes")
+_record_count = attrgetter("record_count")
+_DUE_MAX_MS = 253_402_300_799_999
+"""The end of the year 9999, after which clients cannot show a date."""
+
+
+class Run(NamedTuple):
+    """Consecutive messages that are ready at once."""
+
+    offsets: Sequence[int]
+    time_ms: int
+    keys: Sequence[bytes | None] = ()
+    """One for each message, if they were asked for. Those of a plain topic have none."""
+
+    @property
+    def first_offset(self) -> int:
+        """That of the first message."""
+        return self.offsets[0]
+
+    @property
+    def next_offset(self) -> int:
+        """Where reading continues after them."""
+        return self.offsets[-1] + 1
+
+
+class RankedRun(NamedTuple):
+    """Consecutive messages that are ready at once, with the priority of each."""
+
+    offsets: range
+    time_ms: int
+    priorities: list[int]
+
+    @property
+    def first_offset(self) -> int:
+        """That of the first message."""
+        return self.offsets.start
+
+    @property
+    def next_offset(self) -> int:
+        """Where reading continues after them."""
+        return self.offsets.stop
+
+
+class Message(NamedTuple):
+    """A message that needs a closer look. With an `error`, its job can never run."""
+
+    first_offset: int
+    time_ms: int
+    key: bytes | None
+    due_ms: int | None = None
+    dedup_id: bytes | None = None
+    priority: int = 0
+    error: str = ""
+    conditions: Conditions = NO_CONDITIONS
+    relative_headers: Headers = ()
+    """Its headers, if they have durations that count from an arrival whose time is not stored."""
+
+    def arrived_at(self, arrived_ms: int) -> Message:
+        """The same message, with durations that count from this time and not from the producer's timestamp."""
+        return _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
+
+    @property
+    def next_offset(self) -> int:
+        """Where reading continues after it."""
+        return self.first_offset + 1
+
+
+Found: TypeAlias = Run | RankedRun | Message | UnreadableBatch
+
+
+async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:
+    """What a chunk has in a range: in steps, each with the offset after it."""
+    items = _examine(window, unread, needs_keys)
+    takes_long = _takes_long(window, needs_keys)
+    while True:
+        found, is_last = await asyncio.to_thread(_step, items) if takes_long else _step(items)
+        if is_last:
+            yield found, window.chunk.next_offset
+            return
+        yield found, found[-1].next_offset
+
+
+def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
+    """As many items as can be entered in some milliseconds, and whether they are the last."""
+    found = []
+    weight = 0
+    for item in items:
+        found.append(item)
+        weight += len(item.offsets) // _RANKED_PER_ITEM + 1 if isinstance(item, RankedRun) else 1
+        weight += len(item.keys) // _KEYS_PER_ITEM if isinstance(item, Run) else 0
+        if weight >= _STEP_COUNT:
+            return found, False
+    return found, True
+
+
+async def stretches_of(window: Window, start: int) -> list[Stretch]:
+    """The stretches from an offset to the end of a chunk. No record is decoded."""
+    end = window.chunk.next_offset
+    if end <= start:
+        return []
+    if not window.headers:
+        return [Stretch(start, end, has_ids=False, has_delays=False)]
+    if not any(header.compression for _, header in window.headers):
+        whole = _stretch(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
+        if whole.lowest == whole.highest:
+            return [whole]
+    if window.expands:
+        return await asyncio.to_thread(_stretches_by_batch, window, start)
+    return _stretches_by_batch(window, start)
+
+
+def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
+    """It may run on any thread."""
+    stretches: list[Stretch] = []
+    for position, header in window.headers:
+        if header.attributes & CONTROL or header.next_offset <= start:
+            continue
+        try:
+            body = body_of(header, window.chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+        except (MalformedRecord, CannotDecompress):
+            body = b""
+        stretch = _stretch(start, header.next_offset, body, header.record_count)
+        if len(stretches) > _STRETCHES_PER_CHUNK:
+            stretches[-1] = stretches[-1].merged(stretch)
+        else:
+            append_stretch(stretches, stretch)
+        start = header.next_offset
+
+    if not stretches:
+        return [Stretch(start, window.chunk.next_offset, has_ids=False, has_delays=False)]
+    stretches[-1] = stretches[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
+    if len(stretches) > _STRETCHES_PER_CHUNK:
+        return [reduce(Stretch.merged, stretches)]
+    return stretches
+
+
+def _stretch(start: int, end: int, body: bytes, record_count: int) -> Stretch:
+    if not may_have_job_headers(body):
+        return Stretch(start, end, has_ids=False, has_delays=False)
+    priorities = priorities_in(body, record_count)
+    return Stretch(start, end, min(priorities), max(priorities), may_have_dedup_ids(body), may_have_delays(body))
+
+
+def _takes_long(window: Window, needs_keys: bool) -> bool:
+    """Whether `_examine` may have to decode or decompress so much that other clients would notice."""
+    if window.expands:
+        return True
+    if sum([header.record_count for _, header in window.headers]) <= _INLINE_COUNT_MAX:
+        return False
+    is_compressed = any(header.compression for _, header in window.headers)
+    return needs_keys or is_compressed or may_have_job_headers(window.chunk.data)
+
+
+def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]:
+    """It may run on any thread."""
+    cursor, end = unread
+    if window.is_plain:
+        if offsets := [offset for offset in window.offsets if cursor <= offset < end]:
+            yield Run(offsets, window.commit_time_ms(offsets[0]))
+        return
+    data = window.chunk.data
+    may_need_records = needs_keys or may_have_job_headers(data)
+    if not may_need_records and len(window.headers) > 1 and _is_one_run(window):
+        _, earliest = window.headers[0]
+        yield from _runs(earliest, max(cursor, earliest.base_offset), min(end, window.chunk.next_offset))
+        return
+
+    for position, header in window.headers:
+        first = max(cursor, header.base_offset)
+        stop = min(end, header.next_offset)
+        if header.attributes & CONTROL or not header.record_count or first >= stop:
+            continue
+        has_gaps = header.record_count <= header.last_offset_delta
+        if may_need_records or has_gaps or header.compression:
+            try:
+                body = body_of(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+                if needs_keys or has_gaps or may_have_job_headers(body):
+                    split = Split(header, body)
+                    if needs_keys and not may_have_job_headers(body):
+                        yield from _keyed_runs(split, first, stop)
+                        continue
+                    ranked = None if needs_keys or has_gaps else _ranked_runs(split, first, stop)
+                    yield from _messages(split, first, stop) if ranked is None else ranked
+                    continue
+            except (MalformedRecord, CannotDecompress) as error:
+                yield UnreadableBatch(first, stop, str(error))
+                continue
+        yield from _runs(header, first, stop)
+
+
+def _is_one_run(window: Window) -> bool:
+    """Whether its batches are ordinary, have no gaps, and are of about the same age."""
+    headers = [header for _, header in window.headers]
+    times_ms = [header.max_timestamp_ms for header in headers]
+    if max(times_ms) - min(times_ms) > _SAME_AGE_MS or any(map(_attributes, headers)):
+        return False
+    return sum(map(_record_count, headers)) == window.chunk.next_offset - headers[0].base_offset
+
+
+def _runs(header: BatchHeader, first: int, stop: int) -> Iterator[Run]:
+    for start in range(first, stop, _RUN_COUNT):
+        yield Run(range(start, min(start + _RUN_COUNT, stop)), header.max_timestamp_ms)
+
+
+def _keyed_runs(split: Split, first: int, stop: int) -> Iterator[Run | Message]:
+    """The messages of a batch without job headers. Like those of other runs, they are checked when they are taken."""
+    for start in range(first, stop, _STEP_COUNT):
+        offsets = range(start, min(start + _STEP_COUNT, stop))
+        if (keys := split.keys(offsets)) is None:
+            yield from _messages(split, start, stop)
+            return
+        yield Run(offsets, split.header.max_timestamp_ms, keys)
+
+
+def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
+    """The messages of a large batch whose only job headers are priorities, at a tenth of the cost of decoding them."""
+    header = split.header
+    if header.record_count < _RUN_COUNT or len(split.positions) <= header.record_count:
+        return None
+    if (priorities := trailing_priorities(split.body, split.positions[1:])) is None:
+        return None
+    runs = []
+    for start in range(first, stop, _STEP_COUNT * _RANKED_PER_ITEM):
+        offsets = range(start, min(start + _STEP_COUNT * _RANKED_PER_ITEM, stop))
+        some = priorities[offsets.start - header.base_offset : offsets.stop - header.base_offset]
+        runs.append(RankedRun(offsets, header.max_timestamp_ms, some))
+    return runs
+
+
+def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
+    for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
+        try:
+            yield _message(split.record(number))
+        except MalformedRecord as error:
+            yield Message(split.offsets[number], -1, None, error=reason_for(error))
+
+
+def _message(record: BatchRecord) -> Message:
+    sent_ms = max(0, record.timestamp_ms)
+    try:
+        due_ms, dedup_id, priority = read_job_headers(record.headers, sent_ms)
+        conditions = read_conditions(record.headers, due_ms or sent_ms)
+    except InvalidJobHeader as error:
+        return Message(record.offset, sent_ms, None, error=str(error))
+    due_ms = due_ms and min(due_ms, _DUE_MAX_MS)
+    has_times = due_ms or conditions.expires_ms
+    relative_headers = record.headers if has_times and counts_from_arrival(record.headers) else ()
+    arrived_ms = read_arrival(relative_headers, record.timestamp_ms) if relative_headers and not due_ms else None
+    if arrived_ms is not None:
+        conditions = read_conditions(record.headers, arrived_ms)
+        relative_headers = ()
+    return Message(record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers)

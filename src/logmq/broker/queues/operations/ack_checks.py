@@ -1,0 +1,77 @@
+"""Checks the arguments of acknowledgements, before any of them reaches a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import shortened
+from logmq.errors import InvalidJobRequest, LogMQError, MessageTooLarge
+from logmq.limits import (
+    JOB_DELAY_MAX_MS,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOB_PROGRESS_SIZE_MAX,
+    JOB_RESULT_SIZE_MAX,
+    JOBS_ACKNOWLEDGED_MAX,
+)
+from logmq.wire.jobs import Ack, Outcome, check_range
+
+
+def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
+    """The valid acknowledgements with long reasons shortened, and the errors of the others by their indexes.
+
+    Raises: InvalidJobRequest, if they name too many jobs.
+    """
+    count = 0
+    has_reasons = False
+    valid: list[Ack] = []
+    invalid: dict[int, LogMQError] = {}
+    for ack in acks:
+        count += len(ack.offsets)
+        has_reasons = has_reasons or bool(ack.reason)
+        try:
+            if ack.json is not None:
+                _check_json(ack, ack.json)
+            if ack.duration_ms is not None:
+                _check_duration(ack, ack.duration_ms)
+        except (InvalidJobRequest, MessageTooLarge) as error:
+            invalid[len(valid) + len(invalid)] = error.with_traceback(None)
+        else:
+            valid.append(ack)
+    check_range("the number of acknowledged jobs", count, 0, JOBS_ACKNOWLEDGED_MAX)
+    return _with_short_reasons(valid) if has_reasons else valid, invalid
+
+
+def with_invalid(errors: list[LogMQError | None], invalid: dict[int, LogMQError]) -> list[LogMQError | None]:
+    """The errors of all acknowledgements in order, given those of the valid and of the invalid ones."""
+    of_valid = iter(errors)
+    return [invalid.get(index) or next(of_valid) for index in range(len(errors) + len(invalid))]
+
+
+def _check_duration(ack: Ack, duration_ms: int) -> None:
+    if ack.outcome is Outcome.EXTEND:
+        check_range("the lock time in milliseconds", duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
+    else:
+        check_range("the delay in milliseconds", duration_ms, 0, JOB_DELAY_MAX_MS)
+
+
+def _check_json(ack: Ack, json: bytes) -> None:
+    what, size_max = (
+        ("a result", JOB_RESULT_SIZE_MAX) if ack.outcome is Outcome.DONE else ("progress", JOB_PROGRESS_SIZE_MAX)
+    )
+    if len(ack.offsets) != 1:
+        raise InvalidJobRequest(f"{what} must belong to exactly one job")
+    if len(json) > size_max:
+        raise MessageTooLarge(len(json), size_max, what + " can have at most {}")
+    try:
+        msgspec.json.decode(json)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise InvalidJobRequest(f"{what} must be JSON: {error}") from None
+
+
+def _with_short_reasons(acks: Sequence[Ack]) -> list[Ack]:
+    reasons = {text: shortened(text, len(acks)) for text in {ack.reason for ack in acks} if text}
+    return [replace(ack, reason=reasons[ack.reason]) if ack.reason else ack for ack in acks]

@@ -1,0 +1,218 @@
+"""The jobs that one client waits for, and the reports that it has not been sent yet.
+
+    opened ----> looked up ----> reported, if it is finished or dead
+                  ^  |  |
+                  |  |  +------> polled, together with other jobs of its queue, until it has ended
+                  |  +---------> stalled, while its queue does not exist or has no coordinator
+                  +------------- and then looked up again
+
+Lookups and polls go to the queue's coordinator, wherever that is. After any other error the watch is dropped, and the
+client learns the reason by asking over HTTP.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from logmq.background import Tasks
+from logmq.broker.consuming.records import size_of
+from logmq.broker.queues.operations.queues import Queues
+from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownGroup, UnknownQueue
+from logmq.limits import AWAITED_JOBS_MAX, WATCHER_UNSENT_SIZE_MAX
+from logmq.wire.jobs import JobId, JobReport, JobState
+from logmq.wire.key_messages import JobNews, NewJobWatch
+
+_QueueName: TypeAlias = tuple[str, str]
+"""A group and a topic."""
+
+_PASSING = (UnknownGroup, UnknownQueue, RetriableError, Unavailable)
+_NAMES_LENGTH_MAX = 600
+"""More than any group and topic have together."""
+_NEWS_SIZE = 300
+"""The memory for one report, besides its message, result and error."""
+_LOOKUPS_MAX = 32
+"""The lookup of a job that has ended waits for a commit, which concurrent ones share."""
+_POLL_MS = 5_000
+_POLL_JOBS_MAX = 200
+"""When one job ends, the others of its poll are polled again."""
+_PROMPT_POLLS_MAX = 100
+_GATHER_S = 0.02
+"""How long a poll waits for more jobs once there are that many polls."""
+_QUEUE_CHECK_S = 0.1
+_QUEUE_CHECKS_PER_S = 100
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Watch:
+    id: int
+    queue: _QueueName
+    job: JobId
+
+
+class JobWatcher:
+    """The watches of one client, by ids that the client chooses. A watch ends with its report. Not thread-safe."""
+
+    def __init__(self, queues: Queues, drop: Callable[[int], None], has_news: asyncio.Event) -> None:
+        self._queues = queues
+        self._tell_dropped = drop
+        self._has_news = has_news
+        self._watches: dict[int, _Watch] = {}
+        self._unread: OrderedDict[int, _Watch] = OrderedDict()
+        """The watches whose jobs have yet to be looked up."""
+        self._unpolled: dict[_QueueName, list[_Watch]] = {}
+        self._stalled: dict[_QueueName, dict[int, _Watch]] = {}
+        self._tasks = Tasks()
+        self._lookup_count = 0
+        self._poll_count = 0
+        self._news: list[tuple[_QueueName, JobNews]] = []
+        self._news_size = 0
+
+    def open(self, new: NewJobWatch) -> None:
+        """Begin to watch a job. It replaces a watch with the same id."""
+        self.close(new.id)
+        if self._queues.awaited_count >= AWAITED_JOBS_MAX or len(new.group) + len(new.topic) > _NAMES_LENGTH_MAX:
+            self._tell_dropped(new.id)
+            return
+        watch = _Watch(new.id, (new.group, new.topic), JobId(new.partition, new.offset))
+        self._queues.awaited_count += 1
+        self._watches[new.id] = self._unread[new.id] = watch
+        self._start_lookups()
+
+    def close(self, id: int) -> None:
+        """End a watch, if there is one with this id."""
+        if (watch := self._watches.pop(id, None)) is not None:
+            self._queues.awaited_count -= 1
+            self._unread.pop(id, None)
+            self._stalled.get(watch.queue, {}).pop(id, None)
+
+    def close_all(self) -> None:
+        """End all watches."""
+        self._queues.awaited_count -= len(self._watches)
+        for collection in (self._watches, self._unread, self._news):
+            collection.clear()
+        self._tasks.cancel_nowait()
+
+    def take(self, may_read: Callable[[str, str], bool]) -> list[JobNews]:
+        """The jobs that have ended since the last call. Those of a queue that may not be read are dropped instead."""
+        allowed = []
+        for queue, news in self._news:
+            if may_read(*queue):
+                allowed.append(news)
+            else:
+                self._tell_dropped(news.id)
+        self._news = []
+        self._news_size = 0
+        self._start_lookups()
+        return allowed
+
+    def _is_open(self, watch: _Watch) -> bool:
+        return self._watches.get(watch.id) is watch
+
+    def _fail(self, watches: Iterable[_Watch], error: LogMQError) -> None:
+        for watch in filter(self._is_open, watches):
+            if isinstance(error, _PASSING):
+                self._stall(watch)
+            else:
+                self.close(watch.id)
+                self._tell_dropped(watch.id)
+
+    # -- looking up --------------------------------------------------------------------------------------------------
+
+    def _look_up_soon(self, watches: Iterable[_Watch]) -> None:
+        """Put them ahead of the new watches, whose jobs are less likely to have ended."""
+        for watch in filter(self._is_open, watches):
+            self._unread[watch.id] = watch
+            self._unread.move_to_end(watch.id, last=False)
+        self._start_lookups()
+
+    def _start_lookups(self) -> None:
+        for _ in range(min(len(self._unread), _LOOKUPS_MAX - self._lookup_count)):
+            self._lookup_count += 1
+            self._tasks.start(self._look_up_unread())
+
+    async def _look_up_unread(self) -> None:
+        try:
+            while self._unread and self._news_size < WATCHER_UNSENT_SIZE_MAX:
+                _, watch = self._unread.popitem(last=False)
+                await self._look_up(watch)
+                if self._unread:
+                    await asyncio.sleep(0)
+        finally:
+            self._lookup_count -= 1
+
+    async def _look_up(self, watch: _Watch) -> None:
+        if watch.queue in self._stalled:
+            self._stall(watch)
+            return
+        try:
+            self._queues.preconditions.require_upgraded("wait for a job")
+            job = await self._queues.job(*watch.queue, watch.job)
+        except LogMQError as error:
+            self._fail([watch], error)
+            return
+        if job.state not in {None, JobState.DEAD}:
+            self._poll_soon(watch.queue, [watch])
+        elif self._is_open(watch):
+            self._report(watch, job)
+
+    def _report(self, watch: _Watch, job: JobReport) -> None:
+        self.close(watch.id)
+        self._news.append((watch.queue, JobNews(watch.id, job)))
+        self._news_size += _NEWS_SIZE + len(job.result or b"") + len(job.error)
+        if job.record is not None:
+            self._news_size += size_of(job.record)
+        self._has_news.set()
+
+    # -- polling -----------------------------------------------------------------------------------------------------
+
+    def _poll_soon(self, queue: _QueueName, watches: Iterable[_Watch]) -> None:
+        if still_open := list(filter(self._is_open, watches)):
+            if queue not in self._unpolled:
+                self._unpolled[queue] = []
+                self._tasks.start(self._poll(queue))
+            self._unpolled[queue] += still_open
+
+    async def _poll(self, queue: _QueueName) -> None:
+        unpolled = self._unpolled[queue]
+        if self._poll_count >= _PROMPT_POLLS_MAX and len(unpolled) < _POLL_JOBS_MAX:
+            await asyncio.sleep(_GATHER_S)
+        watches = unpolled[:_POLL_JOBS_MAX]
+        del unpolled[:_POLL_JOBS_MAX]
+        if unpolled:
+            self._tasks.start(self._poll(queue))
+        else:
+            del self._unpolled[queue]
+
+        self._poll_count += 1
+        try:
+            ended = set(await self._queues.ended_jobs(*queue, list({watch.job for watch in watches}), _POLL_MS))
+        except LogMQError as error:
+            self._fail(watches, error)
+        else:
+            self._look_up_soon([watch for watch in watches if watch.job in ended])
+            self._poll_soon(queue, [watch for watch in watches if watch.job not in ended])
+        finally:
+            self._poll_count -= 1
+
+    # -- a queue that is not there -----------------------------------------------------------------------------------
+
+    def _stall(self, watch: _Watch) -> None:
+        if watch.queue not in self._stalled:
+            self._stalled[watch.queue] = {}
+            self._tasks.start(self._await_queue(watch.queue))
+        self._stalled[watch.queue][watch.id] = watch
+
+    async def _await_queue(self, queue: _QueueName) -> None:
+        while self._stalled[queue]:
+            await asyncio.sleep(max(_QUEUE_CHECK_S, len(self._stalled) / _QUEUE_CHECKS_PER_S))
+            try:
+                await self._queues.ended_jobs(*queue, [], 0)
+            except LogMQError as error:
+                if isinstance(error, _PASSING):
+                    continue
+            break
+        self._look_up_soon(self._stalled.pop(queue).values())

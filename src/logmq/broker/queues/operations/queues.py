@@ -1,0 +1,507 @@
+"""Starts and stops a broker's queues, and has the operations that inspect and change them.
+
+They work for every group of a cluster, whichever broker they are called on. Those of workers are in workers.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import asdict, replace
+
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.context import QueueContext, QueueServices
+from logmq.broker.queues.core.holds import Holds, Starts
+from logmq.broker.queues.letters.letter_topics import automatic_topics_of
+from logmq.broker.queues.lookup.parents import report_parents
+from logmq.broker.queues.messages.arrivals import TopicEnds
+from logmq.broker.queues.messages.reading import JobReader
+from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.operations.search import JobSearch
+from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.broker.queues.tools import admin
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.gaps import is_accepted, report_gaps, wait_for_rows
+from logmq.broker.tables.routing import routed, served
+from logmq.config.groups import QueueSettings, for_queue, is_task_queue, queue_settings
+from logmq.errors import InvalidJobRequest, LogMQError, UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
+from logmq.limits import GROUP_PARTITION_COUNT, JOBS_LISTED_MAX
+from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
+from logmq.storage.engine import LogStore
+from logmq.turns import in_turns, uninterrupted
+from logmq.wire.jobs import (
+    NOT_READY,
+    NOT_RUNNING,
+    JobId,
+    JobReport,
+    JobState,
+    ParentReports,
+    QueueHistory,
+    QueueReport,
+    check_range,
+)
+
+_TIDY_INTERVAL_S = 1.0
+_STOP_TIME_MAX_S = 2.0
+_REPORTS_PER_TURN = 10
+
+
+class Queues:
+    """The queues of all brokers. Not thread-safe. Callers check the client's rights, see `protocols/jobs.py`.
+
+    The methods that take a group also raise InvalidGroupName, NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(self, services: QueueServices, store: LogStore) -> None:
+        """`store` must be this broker's own."""
+        logs = services.logs
+        router = logs.cluster.router
+        count = 1 if router is None else GROUP_PARTITION_COUNT
+        self.coordinators = Coordinators(
+            store,
+            logs.topics,
+            QUEUES_TOPIC,
+            self._load,
+            partition_count=count,
+            router=router,
+            loads_in_background=not logs.alone,
+        )
+        self._logs = logs
+        self._store = store
+        self.awaited_count = 0
+        """How many jobs the `JobWatcher`s of this broker have together."""
+        self._registry = services.registry
+        reader = JobReader(logs)
+        ends = TopicEnds(logs, reader, services.clock)
+        self._context = QueueContext(**asdict(services), reader=reader, ends=ends, settings_of=self.settings_of)
+        self._holds = Holds(self._context, store, self._all_start_offsets)
+        self.preconditions = Preconditions(self.coordinators, self._context)
+        self.workers = WorkerOperations(self.coordinators, self.preconditions, self._context, store)
+        self.search = JobSearch(self.coordinators, self._context)
+        self._settings: dict[tuple[str, str], QueueSettings] = {}
+        self._settings_version = -1
+        self._tidying = Chore("the periodic work of queues", self._tidy_forever, store.metrics.problems)
+        self._is_stopped = False
+        self._registry.on_change(self._watch)
+        if router is None:
+            services.group_settings.on_altered(self._copy_settings)
+        else:
+            router.serve(self.workers)
+            router.serve(self.search)
+
+    async def start(self) -> None:
+        """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
+        await self.coordinators.start()
+        if len(self._registry):
+            await self.coordinators.open()
+        self._watch()
+
+    def _watch(self) -> None:
+        """Start the periodic work, once there are queues."""
+        if len(self._registry) and not self._is_stopped:
+            self._tidying.start()
+
+    async def stop(self) -> None:
+        """Store what is pending, such as the latest locks, and stop all background work."""
+        self._is_stopped = True
+        self._tidying.cancel()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_STOP_TIME_MAX_S):
+                flushes = [one.log.flush() for one in self.coordinators.all().values()]
+                await asyncio.gather(*flushes, *self.workers.returning, return_exceptions=True)
+        await self.coordinators.close()
+
+    async def _read_log(self, partition: TopicPartition) -> StateLog:
+        """Read the state of a partition's queues. In a cluster, wait for rows that cannot be read.
+
+        Queues that continue from an earlier state repeat jobs. A single broker continues nevertheless (G10), since its
+        files do not come back while it runs.
+        """
+        while True:
+            log = StateLog(self._store, partition)
+            await log.load()
+            if log.gap is None:
+                return log
+            if is_accepted([log.gap], self._logs.topics.config):
+                log.accept_loss()
+                return log
+            if self._logs.alone:
+                report_gaps(self._store, partition, [log.gap])
+                return log
+            await wait_for_rows(self._store, partition, [log.gap])
+
+    async def _load(self, partition: TopicPartition) -> QueueCoordinator:
+        log = await self._read_log(partition)
+        # After the log is read: then every topic and queue in it is known, whichever broker created it.
+        await self._logs.topics.refresh()
+        await self._context.group_settings.reload()
+        await self._registry.reload()
+        self.coordinators.partition_count = self._logs.topics.get(QUEUES_TOPIC).partition_count
+        groups = [group for group in self._registry if self.coordinators.partition_of(group) == partition]
+        coordinator = QueueCoordinator(log, self._context)
+        try:
+            await coordinator.start(
+                {(group, topic): one for group in groups for topic, one in self._registry.of_group(group).items()}
+            )
+        except BaseException:
+            coordinator.close()
+            raise
+        return coordinator
+
+    async def _copy_settings(self, group: str) -> None:
+        for coordinator in self.coordinators.all().values():
+            await coordinator.copy_settings(group)
+
+    def settings_of(self, group: str, topic: str = "") -> QueueSettings:
+        """The settings in force for a group or one of its queues: the same object until something changes."""
+        own = self._context.group_settings
+        if (version := own.version + self._registry.version) != self._settings_version:
+            self._settings_version = version
+            self._settings = {}
+        settings = self._settings.get((group, topic))
+        if settings is None:
+            values = for_queue(own.own(group), topic)
+            settings = queue_settings(values, self._context.config, kafka_only=self._registry.is_kafka_only(group))
+            if settings.records == "auto" and is_task_queue(group, topic) and not self._registry.is_kafka_only(group):
+                settings = replace(settings, records="true", records_only_tasks=True)
+            if self._registry.of_group(group):
+                self._settings[group, topic] = settings
+        return settings
+
+    # -- creating queues -----------------------------------------------------------------------------------------------
+
+    async def open(self, group: str, topic: str, *, is_kafka: bool = False) -> None:
+        """Create a group's queue for a topic, unless it exists. From then on, no job of the topic is missed.
+
+        Durability: when it returns. Raises: UnknownTopic, InternalTopic, GroupInUse, TooManyQueues, DiskFull.
+        """
+        await self.preconditions.prepare(group, [topic])
+        await self._open(group, topic, is_kafka)
+
+    @routed("queues.open")
+    async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
+        await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
+
+    @routed("queues.lift_limit")
+    async def lift_limit(self, group: str, topic: str) -> None:
+        """Let a queue hold its topic back for as long as it needs. Durability: when it returns. Raises: DiskFull."""
+        await self.coordinators.of(group).lift_limit(group, topic)
+
+    async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
+        """Replace a Kafka group's queue that the broker has lost. At `latest` it would skip the jobs sent since then.
+
+        Does nothing for a group that starts elsewhere, or if no data was ever lost. Raises: as `seek`.
+        """
+        epochs = self._logs.epochs
+        if epochs.loss.epoch and self.settings_of(group).start == "latest":
+            ends = {index: epochs.end_of(epochs.loss.epoch - 1, topic, index) for index in range(topic.partition_count)}
+            if offsets := {index: end.offset for index, end in ends.items() if end is not None}:
+                await self.seek(group, topic.name, offsets, is_kafka=True)
+
+    # -- looking at queues ---------------------------------------------------------------------------------------------
+
+    async def reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
+        """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none."""
+        try:
+            await self.preconditions.check_exists(group)
+        except UnknownGroup:
+            return []
+        return [one for one in await self._reports(group, topic) if topic in {None, one.topic}]  # for older brokers
+
+    @routed("queues.reports")
+    async def _reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
+        reports = []
+        async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
+            with suppress(UnknownTopic):
+                await admin.bring_up_to_date(one)
+                reports.append(admin.report(one))
+        return reports
+
+    async def all_reports(self) -> list[QueueReport]:
+        """All queues of the cluster, by group and topic. Raises: RetriableError: some cannot be reached."""
+        router = self.coordinators.router
+        others = [] if router is None else await router.call_others(self.reports_here)
+        found = [report for reports in (await self.reports_here(), *others) for report in reports]
+        if router is not None:  # a coordinator may be silent, or still be loading
+            for group in set(self._registry) - {report.group for report in found}:
+                found += await self.reports(group)
+        return sorted(found, key=lambda report: (report.group, report.topic))
+
+    @served("queues.reports_here")
+    async def reports_here(self) -> list[QueueReport]:
+        """The queues that this broker coordinates, without waiting for other brokers or for a backlog."""
+        reports = []
+        async for one in in_turns(self._here()):
+            with suppress(LogMQError):  # it was deleted or handed over a moment ago
+                if self._logs.alone and not one.queue.awaits_topic:
+                    await one.intake.read_latest()
+                one.queue.advance()
+                reports.append(admin.report(one))
+        return reports
+
+    def _here(self) -> list[ServedQueue]:
+        return [one for coordinator in self.coordinators.all().values() for one in coordinator]
+
+    async def jobs(
+        self, group: str, topic: str, state: JobState, after: JobId | None = None, count_max: int = 100
+    ) -> list[JobReport]:
+        """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
+
+        Of a long backlog without priorities, only the ready jobs that the queue has read are listed.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
+        """
+        check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
+        await self.preconditions.check_exists(group)
+        return await self._jobs(group, topic, state, after, count_max)
+
+    @routed("queues.jobs")
+    async def _jobs(
+        self, group: str, topic: str, state: JobState, after: JobId | None, count_max: int
+    ) -> list[JobReport]:
+        return await admin.list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
+
+    async def job(
+        self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False
+    ) -> JobReport:
+        """One job with its message and its result, as soon as it is finished or dead, or else after `wait_ms`.
+
+        If it is reported as finished or dead, that is durable.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
+        """
+        await self.preconditions.check_exists(group)
+        if wait_ms:
+            self.preconditions.require_upgraded("wait for a job")
+        clock = self._context.clock
+        deadline_s = clock.monotonic() + wait_ms / 1000
+        while True:
+            job = await self._job(group, topic, id, min(wait_ms, WAIT_SLICE_MS), with_history)
+            wait_ms = round((deadline_s - clock.monotonic()) * 1000)
+            if wait_ms <= 0 or job.state in {None, JobState.DEAD}:
+                return job
+
+    @routed("queues.job")
+    async def _job(self, group: str, topic: str, id: JobId, wait_ms: int = 0, with_history: bool = False) -> JobReport:
+        coordinator = self.coordinators.of(group)
+        served = coordinator.find(group, topic)
+        job = await admin.find_job(served, id, wait_ms, with_history=with_history)
+        if job.state in {None, JobState.DEAD}:
+            await coordinator.log.flush_end(served.queue.state.number, id)
+        return job
+
+    async def topics_of(self, group: str, first: str | None) -> list[str]:
+        """The topics for which a group has queues, beginning with `first`. Raises: UnknownGroup."""
+        if not self._logs.alone and first not in self._registry.of_group(group):
+            await self._logs.topics.refresh()  # another broker may have created a queue a moment ago
+            await self._registry.reload()
+        await self.preconditions.check_exists(group)
+        return sorted(self._registry.of_group(group), key=lambda topic: (topic != first, topic))
+
+    async def locate(self, group: str, topics: Sequence[str], uuid: str) -> tuple[str, JobId]:
+        """The topic and the id of the job with a uuid, in the first of a group's queues for `topics` that has it.
+
+        Raises: UnknownGroup, UnknownJob, InvalidJobRequest, Damaged.
+        """
+        await self.preconditions.check_exists(group)
+        if not self._logs.cluster.membership.keeps_records:
+            raise InvalidJobRequest("cannot find a job by its uuid until all brokers of the cluster have been upgraded")
+        return await self._locate(group, list(topics), uuid)
+
+    @routed("queues.locate")
+    async def _locate(self, group: str, topics: list[str], uuid: str) -> tuple[str, JobId]:
+        """Celery may retry a task in another queue, as a new job with the same uuid. The last job counts."""
+        coordinator = self.coordinators.of(group)
+        retried = []
+        for topic in topics:
+            with suppress(UnknownQueue, UnknownTopic):
+                served = coordinator.find(group, topic)
+                if (id := await served.uuids.find(uuid)) is None:
+                    continue
+                if len(topics) == 1 or (retried_ms := await served.results.retried_ms(id)) is None:
+                    return topic, id
+                retried.append((retried_ms, topic, id))
+        if retried:
+            return max(retried)[1:]
+        reasons = "it may be in another group or still in an outbox, or its record may have expired"
+        raise UnknownJob(f"group {group} has no job {uuid}; {reasons}")
+
+    async def parents(self, group: str, topic: str, id: JobId, start: int, *, with_results: bool) -> ParentReports:
+        """The jobs that a job runs after, from its parent with the number `start` on. Their ends are durable.
+
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
+        """
+        await self.preconditions.check_exists(group)
+        if not self._logs.cluster.membership.keeps_records:
+            raise InvalidJobRequest("cannot list the parents of a job until all brokers have been upgraded")
+        return await self._parents(group, topic, id, start, with_results)
+
+    @routed("queues.parents")
+    async def _parents(self, group: str, topic: str, id: JobId, start: int, with_results: bool) -> ParentReports:
+        coordinator = self.coordinators.of(group)
+        uuids = await admin.parents_of(coordinator.find(group, topic), id)
+        some = uuids[start : start + JOBS_LISTED_MAX]
+        reports = await report_parents(coordinator.gate_of(group).queues(), some, with_results=with_results)
+        await coordinator.log.flush()
+        return ParentReports(reports, len(uuids))
+
+    async def ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
+        """Those of these distinct jobs that are finished or dead, once there are any, or else after `wait_ms`.
+
+        Only `job` tells whether a job exists, and whether its end is durable.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
+        """
+        await self.preconditions.check_exists(group)
+        self.preconditions.require_upgraded("wait for a job")
+        return await self._ended_jobs(group, topic, ids, min(wait_ms, WAIT_SLICE_MS))
+
+    @routed("queues.ended_jobs")
+    async def _ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
+        return await admin.ended_jobs(self.coordinators.of(group).find(group, topic), ids, wait_ms)
+
+    async def history(self, group: str, topic: str) -> QueueHistory:
+        """A queue's attempts over time, since it was loaded. Raises: UnknownGroup, UnknownQueue, UnknownTopic."""
+        await self.preconditions.check_exists(group)
+        return await self._history(group, topic)
+
+    @routed("queues.history")
+    async def _history(self, group: str, topic: str) -> QueueHistory:
+        served = self.coordinators.of(group).find(group, topic)
+        now_ms = self._context.clock.now_ms()
+        served.history.sample(served.queue.counters, now_ms)
+        return served.history.report(now_ms)
+
+    # -- changing queues -----------------------------------------------------------------------------------------------
+
+    async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """Stop handing out a queue's jobs, or start again.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, DiskFull.
+        """
+        await self.preconditions.check_exists(group)
+        await self._set_paused(group, topic, is_paused)
+
+    @routed("queues.set_paused")
+    async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
+
+    async def retry(
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_READY,
+        request_id: str = "",
+    ) -> int:
+        """Make dead or delayed jobs ready now, for this group only. Returns how many there were.
+
+        It is these jobs, all or none of them, or with None all jobs in `states`. A dead job starts again with its first
+        attempt. A call that repeats the `request_id` of a successful one gets its result. Durability: when it returns.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
+        """
+        _check_states(states, NOT_READY, "retried")
+        await self.preconditions.check_exists(group)
+        return await self._retry(group, topic, None if ids is None else list(ids), list(states), request_id)
+
+    @routed("queues.retry", once=True)
+    async def _retry(
+        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+    ) -> int:
+        return await self.coordinators.of(group).retry(group, topic, ids, set(states), request_id)
+
+    async def cancel(
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_RUNNING,
+        request_id: str = "",
+    ) -> int:
+        """Drop jobs, for this group only. Returns how many there were.
+
+        With `ids`, the `states` may include RUNNING. Such a job is dropped when its attempt ends, in whichever way.
+
+        Arguments, durability and errors are those of `retry` and `open`: a missing queue is created, so that a job can
+        be cancelled before the first worker starts. Dead letters stay in their topic.
+        """
+        _check_states(states, NOT_RUNNING if ids is None else list(JobState), "cancelled")
+        if JobState.RUNNING in states:
+            self.preconditions.require_upgraded("cancel a running job")
+        await self.preconditions.prepare(group, [topic])
+        return await self._cancel(group, topic, None if ids is None else list(ids), list(states), request_id)
+
+    @routed("queues.cancel", once=True)
+    async def _cancel(
+        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+    ) -> int:
+        return await self.coordinators.of(group).cancel(group, topic, ids, set(states), request_id)
+
+    async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
+        """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
+
+        A missing queue is created. Durability: when it returns.
+        Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
+        """
+        await self.preconditions.prepare(group, [topic])
+        await self._seek(group, topic, dict(offsets), is_kafka)
+
+    @routed("queues.seek", once=True)
+    async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:
+        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets, is_kafka=is_kafka))
+
+    async def delete(self, group: str, topic: str | None = None) -> None:
+        """Delete a group's queue for one topic, or all its queues. Dead letters stay in their topic.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, GroupHasMembers.
+        """
+        await self.preconditions.check_exists(group)
+        await self._delete(group, topic)
+        if not self._logs.alone:
+            await self._logs.topics.refresh()
+            await self._registry.reload()
+
+    @routed("queues.delete", once=True)
+    async def _delete(self, group: str, topic: str | None) -> None:
+        await uninterrupted(self.coordinators.of(group).delete(group, topic))
+
+    async def letter_topics_of(self, topic: str) -> list[str]:
+        """The dead-letter topics that are deleted together with a topic. Raises: Unavailable."""
+        return await automatic_topics_of(self._context, topic)
+
+    # -- in the background ---------------------------------------------------------------------------------------------
+
+    async def tidy(self, topic: str | None = None) -> None:
+        """Do the periodic work of the queues here, or of those that use a topic. It deletes those of deleted topics."""
+        for coordinator in self.coordinators.all().values():
+            await coordinator.tidy(topic)
+
+    async def _tidy_forever(self) -> None:
+        while True:
+            await asyncio.sleep(_TIDY_INTERVAL_S)
+            await self.tidy()
+            await self._holds.update()
+
+    async def _all_start_offsets(self, topics: list[str]) -> Starts:
+        found = await self._start_offsets(topics)
+        router = self.coordinators.router
+        for answer in [] if router is None else await router.call_others(self._start_offsets, topics):
+            for topic, starts in answer.items():
+                found[topic] |= starts
+        return found
+
+    @served("queues.start_offsets")
+    async def _start_offsets(self, topics: list[str]) -> Starts:
+        """The starts of the queues of these topics here."""
+        found: Starts = {topic: {} for topic in topics}
+        async for one in in_turns([one for one in self._here() if one.queue.state.topic in found]):
+            if (starts := one.stored_starts.get()) is not None:
+                found[one.queue.state.topic][one.queue.state.group] = starts
+        return found
+
+
+def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
+    if not states or not set(states) <= set(allowed):
+        raise InvalidJobRequest(f"only jobs that are {' or '.join(allowed)} can be {action}")

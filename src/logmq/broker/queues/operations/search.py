@@ -1,0 +1,207 @@
+"""Searches the jobs of several queues in all states, and retries or cancels those of a task.
+
+A page merges the logs of search_logs.py by time. It ends when it is full or has used up its share of work, and its
+cursor has the offset that each log has reached, so the broker keeps nothing between pages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from array import array
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from operator import attrgetter
+from zlib import crc32
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.tools import admin
+from logmq.broker.queues.tools.search_logs import Ended, SearchedLog, Unfinished
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
+from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
+from logmq.turns import in_turns
+from logmq.wire.http.tasks import FoundJob, FoundJobs
+from logmq.wire.job_state import QUEUE_STATES
+from logmq.wire.jobs import JobFilter, JobId, JobState
+
+_PLACE = struct.Struct(">Iq")
+"""One log in a cursor: a hash of its topic and its number, and the offset before which the search continues."""
+_DESCRIBED_PER_TURN = 10
+
+
+class JobSearch:
+    """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
+
+    The methods raise InvalidJobRequest, Damaged, NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(self, coordinators: Coordinators[QueueCoordinator], context: QueueContext) -> None:
+        self.coordinators = coordinators
+        self._context = context
+        self._searching = asyncio.Semaphore(JOB_SEARCHES_MAX)
+
+    async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
+        """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
+        self._require_upgraded()
+        return await self._page(group, topics, wanted, cursor, count_max, True)
+
+    async def retry(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
+        """Make the jobs of a task ready that are in `states`. Returns their number. Durability: when it returns."""
+        return sum([await self._change_all(group, topic, task, states, is_retry=True) for topic in topics])
+
+    async def cancel(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
+        """Drop the jobs of a task that are in `states`. Returns their number. Durability: when it returns."""
+        return sum([await self._change_all(group, topic, task, states, is_retry=False) for topic in topics])
+
+    def _require_upgraded(self) -> None:
+        if not self._context.logs.cluster.membership.keeps_records:
+            raise InvalidJobRequest("cannot search for jobs until all brokers of the cluster have been upgraded")
+
+    # -- searching ---------------------------------------------------------------------------------------------------
+
+    @routed("queues.search")
+    async def _page(
+        self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_attempts: bool
+    ) -> FoundJobs:
+        deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
+        coordinator = self.coordinators.of(group)
+        queues = []
+        for topic in topics:
+            with suppress(UnknownQueue, UnknownTopic):  # it was deleted a moment ago
+                queues.append(coordinator.find(group, topic))
+
+        logs = await _open_logs(queues, wanted, _offsets_in(cursor) if cursor else None)
+        async with self._searching:
+            found = await self._merge(logs, count_max, deadline_s)
+        jobs = [job for _, job in found]
+        if with_attempts:
+            jobs = [await _with_attempts(*pair) async for pair in in_turns(found, _DESCRIBED_PER_TURN)]
+        for served in queues:
+            served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+
+        rest = [log for log in logs if not log.is_exhausted]
+        if not rest:
+            return FoundJobs(jobs, None)
+        reached_ms = max([log.time_ms for log in rest])
+        return FoundJobs(jobs, _cursor_of(rest), reached_ms if 0 < reached_ms < NEVER else None)
+
+    async def _merge(
+        self, logs: list[SearchedLog], count_max: int, deadline_s: float
+    ) -> list[tuple[ServedQueue, FoundJob]]:
+        """Always continues in the log that is least far back. Each searches one block, however late it is."""
+        found: list[tuple[ServedQueue, FoundJob]] = []
+        examined_count = 0
+        while len(found) < count_max and (logs := [log for log in logs if not log.is_exhausted]):
+            log = max(logs, key=attrgetter("time_ms"))
+            if log.found:
+                found.append((log.served, log.found.popleft()[1]))
+                continue
+            is_spent = examined_count >= JOB_SEARCH_EXAMINED_MAX or self._context.clock.monotonic() >= deadline_s
+            if is_spent and log.is_started:
+                break
+            examined_count += await log.search_block()
+            await asyncio.sleep(0)
+        return found
+
+    # -- changing ----------------------------------------------------------------------------------------------------
+
+    async def _change_all(self, group: str, topic: str, task: str, states: list[str], *, is_retry: bool) -> int:
+        """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run."""
+        self._require_upgraded()
+        wanted = JobFilter(task, states, skips_records=True)
+        offsets: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
+        cursor: str | None = ""
+        while cursor is not None:
+            page = await self._page(group, [topic], wanted, cursor, JOBS_PER_STEP, False)
+            for job in page.jobs:
+                id = JobId.parse(job.id)
+                offsets[id.partition].append(id.offset)
+            cursor = page.next
+
+        held_as = sorted(wanted.job_states())
+        count = 0
+        for index, descending in offsets.items():
+            while descending:
+                ids = [JobId(index, offset) for offset in descending[-JOBS_PER_STEP:]]
+                del descending[-JOBS_PER_STEP:]
+                count += await self._change(group, topic, ids, held_as, is_retry)
+        return count
+
+    @routed("queues.change_found", once=True)
+    async def _change(self, group: str, topic: str, ids: list[JobId], states: list[JobState], is_retry: bool) -> int:
+        coordinator = self.coordinators.of(group)
+        coordinator.find(group, topic)  # cancelling would create a queue again that was deleted meanwhile
+        change = coordinator.retry if is_retry else coordinator.cancel
+        return await change(group, topic, ids, set(states), "", skips_others=True)
+
+
+async def _open_logs(queues: list[ServedQueue], wanted: JobFilter, ends: dict[int, int] | None) -> list[SearchedLog]:
+    """The logs to search: those in the `ends` of a cursor, or all."""
+    if ends is None:
+        await asyncio.gather(*[_settle(served, wanted) for served in queues])
+    logs = [log for served in queues for log in _logs_of(served, wanted) if ends is None or _key_of(log) in ends]
+    if len(logs) > JOB_SEARCH_LOGS_MAX:
+        counted = f"{len(logs)} partitions of jobs and results, and a search covers at most {JOB_SEARCH_LOGS_MAX}"
+        raise InvalidJobRequest(f"these queues have {counted}; name a queue")
+    await asyncio.gather(*[log.open(None if ends is None else ends[_key_of(log)]) for log in logs])
+    return logs
+
+
+async def _settle(served: ServedQueue, wanted: JobFilter) -> None:
+    await admin.bring_up_to_date(served)
+    if wanted.outcomes():
+        await served.results.wait_for_move()
+
+
+def _logs_of(served: ServedQueue, wanted: JobFilter) -> list[SearchedLog]:
+    logs: list[SearchedLog] = []
+    if wanted.job_states():
+        logs += [Unfinished(served, index, wanted) for index in range(served.queue.topic().partition_count)]
+    if wanted.outcomes() and (index := served.results.index()) is not None:
+        logs.append(Ended(served, index.log.topic, wanted))
+    return logs
+
+
+async def _with_attempts(served: ServedQueue, job: FoundJob) -> FoundJob:
+    """An unfinished job with what its queue knows about its attempts."""
+    if job.ended is not None or (report := await admin.unfinished_job(served, JobId.parse(job.id))) is None:
+        return job
+    if report.state is not QUEUE_STATES[job.state]:  # it has moved on since it was found
+        return job
+    due_ms = report.time_ms if report.state is JobState.DELAYED else None
+    return replace(
+        job,
+        attempts=report.attempts,
+        worker=report.worker or None,
+        error=report.error or None,
+        due_ms=due_ms,
+    )
+
+
+# -- cursors -----------------------------------------------------------------------------------------------------------
+
+
+def _key_of(log: SearchedLog) -> int:
+    return crc32(f"{log.served.queue.state.topic} {log.number}".encode())
+
+
+def _cursor_of(logs: Collection[SearchedLog]) -> str:
+    return urlsafe_b64encode(b"".join([_PLACE.pack(_key_of(log), log.resume_offset) for log in logs])).decode()
+
+
+def _offsets_in(cursor: str) -> dict[int, int]:
+    """Raises: InvalidJobRequest."""
+    with suppress(ValueError, struct.error):
+        if offsets := dict(_PLACE.iter_unpack(urlsafe_b64decode(cursor))):
+            return offsets
+    raise InvalidJobRequest("the cursor is not valid; pass the `next` of the previous page as `after`")

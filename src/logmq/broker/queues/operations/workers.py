@@ -1,0 +1,292 @@
+"""The operations of workers: taking jobs and acknowledging them. They work on any broker of a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from logmq.background import Tasks
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.acknowledgements import acknowledge, note_runs, release_worker, unknown_attempt
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.queue import TOKEN_MIN
+from logmq.broker.queues.operations.ack_checks import check_acks, with_invalid
+from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.errors import JobFinished, LogMQError, Unavailable, UnknownGroup, UnknownQueue, UnknownTopic
+from logmq.limits import ROUTE_TIME_MAX_S
+from logmq.model import TopicPartition
+from logmq.sources import RANDOM
+from logmq.storage.engine import LogStore
+from logmq.wire.failures import EncodedError, error_of, failure_of
+from logmq.wire.jobs import Ack, Cancellations, JobId, Outcome, RunReport, Taken, TakeRequest, check_take, check_worker
+
+WAIT_SLICE_MS = 10_000
+"""A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
+_TAKE_TIME_S = 0.05
+"""What a take may need to lock its jobs in a cluster, where it asks the leaders of their partitions."""
+
+Acknowledged = Callable[[list[LogMQError | None] | LogMQError], None]
+
+
+class WorkerOperations:
+    """Not thread-safe. Callers check the client's rights, see `protocols/jobs.py`.
+
+    The methods that take a group also raise InvalidGroupName, NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(
+        self,
+        coordinators: Coordinators[QueueCoordinator],
+        preconditions: Preconditions,
+        context: QueueContext,
+        store: LogStore,
+    ) -> None:
+        """`store` must be this broker's own."""
+        self.coordinators = coordinators
+        self.returning = Tasks()
+        """The work for which a broker that stops has to wait."""
+        self._preconditions = preconditions
+        self._context = context
+        self._logs = context.logs
+        self._registry = context.registry
+        self._store = store
+
+    async def prepare_take(self, group: str, request: TakeRequest) -> None:
+        """Check a request, so that a wrong one creates no queue. Raises: InvalidJobRequest, UnknownTopic."""
+        await self._preconditions.prepare(group, check_take(request).topics)
+
+    async def take(self, group: str, request: TakeRequest) -> list[Taken]:
+        """Lock jobs for a worker; empty if none was ready within `wait_ms`. Missing queues are created.
+
+        Cancel the call if the client goes away: it then holds no jobs.
+        Raises: InvalidJobRequest, UnknownPartition, and as `Queues.open`.
+        """
+        topics = check_take(request).topics
+        if not (self.coordinators.is_open and self._registry.of_group(group).keys() >= topics.keys()):
+            await self._preconditions.prepare(group, topics)
+        take = self._take if self.coordinators.router is None else self._take_in_cluster
+        while request.wait_ms > WAIT_SLICE_MS:
+            began_s = self._context.clock.monotonic()
+            if taken := await take(group, replace(request, wait_ms=WAIT_SLICE_MS)):
+                return taken
+            waited_ms = max(WAIT_SLICE_MS, round((self._context.clock.monotonic() - began_s) * 1000))
+            request = replace(request, wait_ms=max(0, request.wait_ms - waited_ms))
+        return await take(group, request)
+
+    async def wait_for_jobs(self, group: str, demand: Demand) -> None:
+        """Let a worker's demand receive new jobs until it is woken. There may be jobs for it to `take` then.
+
+        Raises: UnknownQueue, UnknownTopic; NotCoordinator, unless this broker has the group's queues.
+        """
+        await self.coordinators.of(group).wait_for_jobs(group, demand)
+
+    async def wait_to_take(self) -> None:
+        """Wait for as long as the locks of a take would have to wait for their commit anyway."""
+        if (spare_s := self._store.linger_left_s() - _TAKE_TIME_S) > 0:
+            await asyncio.sleep(spare_s)
+
+    async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
+        """An attempt that fails or is cancelled may have locked jobs. They are returned, also by a new coordinator."""
+        router = self.coordinators.router
+        clock = self._context.clock
+        assert router is not None
+        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
+        while True:
+            request = replace(request, id=request.id or RANDOM.getrandbits(63))
+            try:
+                return await self._take(group, request)
+            except (Unavailable, asyncio.CancelledError) as error:
+                returning = self.return_in_background(self._return_if_possible(group, list(request.topics), request.id))
+                if isinstance(error, asyncio.CancelledError) or clock.monotonic() >= deadline_s:
+                    raise
+            await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
+            request = replace(request, id=0)
+
+    def return_in_background(self, returning: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run work that gives jobs back. A broker that stops waits for it, as the jobs would otherwise stay locked."""
+        return self.returning.start(returning)
+
+    async def _return_if_possible(self, group: str, topics: list[str], request_id: int) -> None:
+        with suppress(LogMQError):  # then the locks expire
+            await self._return_unanswered(group, topics, request_id)
+
+    @routed("queues.return_unanswered")
+    async def _return_unanswered(self, group: str, topics: list[str], request_id: int) -> None:
+        self.coordinators.of(group).return_unanswered(group, set(topics), [range(request_id, request_id + 1)])
+
+    @routed("queues.take", once=True)
+    async def _take(self, group: str, request: TakeRequest) -> list[Taken]:
+        return await self.coordinators.of(group).take(group, request)
+
+    async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
+        """Apply acknowledgements in order, and return the error of each, or None.
+
+        The errors are LockLost, JobFinished, UnknownJob, UnknownQueue, UnknownTopic, InvalidJobRequest and
+        MessageTooLarge. A result can also get Throttled, and should then be sent again.
+
+        A client that repeats a request learns the outcome of the first: RETRY and REJECT succeed again, and DONE gets
+        exactly JobFinished if it was applied, but JobFinishedElsewhere or LockLost if it was not.
+        A receipt from before a loss of data gets LockLost, even if the group or the topic was lost too.
+        Durability: when it returns, as for an append. Raises: InvalidJobRequest, UnknownGroup.
+        """
+        checked, invalid = check_acks(acks)
+        if invalid:
+            return with_invalid(await self.acknowledge(group, worker, checked) if checked else [], invalid)
+
+        try:
+            if not (self.coordinators.is_open and self._registry.of_group(group)):
+                await self._preconditions.check_exists(group)
+        except UnknownGroup as error:
+            if not acks or not all(map(_has_receipt, acks)):
+                raise
+            return [_refusal(ack, error) for ack in acks]
+        try:
+            failures = await self._acknowledge(group, worker, checked)
+        except Unavailable:
+            if self._logs.alone or not all(map(_has_receipt, acks)):
+                raise
+            return await self._acknowledge_again(group, worker, checked)
+        if any(failures):
+            return _refusals(acks, failures)
+        return [None] * len(acks)
+
+    def acknowledge_here(
+        self, group: str, acks: Sequence[Ack], topics: Collection[str], then: Acknowledged, *, is_urgent: bool
+    ) -> None:
+        """As `acknowledge`, without a task, for a worker of these topics. `then` gets the result or the error.
+
+        If no job waits for the worker, the acknowledgements wait a moment for a commit to share, unless `is_urgent`.
+        Raises: InvalidJobRequest; NotCoordinator, unless this broker has the group's queues.
+        """
+        coordinator = self.coordinators.of(group)
+        failing: list[ServedQueue] = []
+        checked, invalid = check_acks(acks)
+        errors = coordinator.apply(group, "", checked, failing)
+        if invalid or any(errors):
+            errors = with_invalid(errors, invalid)
+            errors = [error and _refusal(ack, error) for ack, error in zip(acks, errors, strict=True)]
+
+        if failing:
+            self.returning.start(_store_dead_letters(coordinator, failing, errors, then))
+        else:
+            # In a cluster the worker's next jobs do not wait for this, and their locks should share its commit.
+            holds_up_jobs = self._logs.alone and coordinator.has_backlog(group, topics)
+            may_wait = not (is_urgent or holds_up_jobs)
+            coordinator.log.when_stored(lambda failure: then(failure or errors), may_wait=may_wait)
+
+    async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:
+        """Repeat acknowledgements whose outcome is unknown, as after a change of coordinators.
+
+        Each job is acknowledged on its own, since JobFinished would not tell whether all jobs of a lock are finished.
+        """
+        router = self.coordinators.router
+        clock = self._context.clock
+        assert router is not None
+        singles = [(number, replace(ack, offsets=[one])) for number, ack in enumerate(acks) for one in {*ack.offsets}]
+        repeated = [ack for _, ack in singles]
+        deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
+        while True:
+            try:
+                failures = await self._acknowledge(group, worker, repeated)
+                break
+            except Unavailable:
+                if clock.monotonic() >= deadline_s:
+                    raise
+            await router.leaders_changed()
+        errors: list[LogMQError | None] = [None] * len(acks)
+        for (number, ack), error in zip(singles, _refusals(repeated, failures), strict=True):
+            if error is not None and not (type(error) is JobFinished and ack.outcome is Outcome.DONE):
+                errors[number] = error
+        return errors
+
+    @routed("queues.acknowledge", once=True)
+    async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:
+        errors = await self.coordinators.of(group).acknowledge(group, worker, acks)
+        return [None if error is None else failure_of(error) for error in errors]
+
+    async def report_runs(self, group: str, report: RunReport) -> None:
+        """Record how some of Celery's tasks have run. Runs that fit no finished job are ignored.
+
+        Durability: none yet. Raises: InvalidJobRequest, UnknownGroup.
+        """
+        check_worker(report.worker)
+        await self._preconditions.check_exists(group)
+        if self._logs.cluster.membership.keeps_records:  # otherwise the coordinator may not know this call
+            await self._report_runs(group, report)
+
+    @routed("queues.report_runs", once=True)
+    async def _report_runs(self, group: str, report: RunReport) -> None:
+        coordinator = self.coordinators.of(group)
+        for topic in dict.fromkeys([run.topic for run in report.runs]):
+            with suppress(UnknownQueue, UnknownTopic):
+                note_runs(coordinator.find(group, topic).queue, report)
+
+    def extend_overdue(self, group: str, ack: Ack) -> None:
+        """Extend a lock of a queue here, even if its time has passed since the event loop last ran.
+
+        Raises: NotCoordinator, CoordinatorLoading, and the errors that `acknowledge` returns.
+        """
+        acknowledge(self.coordinators.of(group).find(group, ack.topic).queue, "", ack)
+
+    async def cancellations(self, group: str, worker: str, version: int, wait_ms: int) -> Cancellations:
+        """The cancelled jobs that a worker holds, as soon as they have another version, or else after `wait_ms`.
+
+        Durability: when it returns. Raises: UnknownGroup; NotCoordinator, unless this broker has the group's queues.
+        """
+        await self._preconditions.check_exists(group)
+        return await self.coordinators.of(group).cancellations(group, worker, version, wait_ms)
+
+    async def release_worker(
+        self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None = None
+    ) -> None:
+        """End the locks of a worker that has left, in these partitions or in all, with RETRY or RETURN."""
+        with suppress(UnknownGroup):
+            await self._preconditions.check_exists(group)
+            await self._release_worker(group, worker, outcome, partitions)
+
+    @routed("queues.release_worker")
+    async def _release_worker(
+        self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None
+    ) -> None:
+        for one in self.coordinators.of(group).of_group(group):
+            release_worker(one.queue, worker, outcome, None if partitions is None else set(partitions))
+
+    @routed("queues.return_earlier")
+    async def return_earlier(self, group: str, worker: str, partition: TopicPartition, token_max: int) -> None:
+        """Give back the jobs that a worker holds in a partition under locks up to this token."""
+        for one in self.coordinators.of(group).of_group(group, partition.topic):
+            release_worker(one.queue, worker, Outcome.RETURN, {partition}, token_max)
+
+
+async def _store_dead_letters(
+    coordinator: QueueCoordinator, failing: list[ServedQueue], errors: list[LogMQError | None], then: Acknowledged
+) -> None:
+    try:
+        await coordinator.store(failing)
+    except LogMQError as failure:
+        then(failure)
+    else:
+        then(errors)
+
+
+def _has_receipt(ack: Ack) -> bool:
+    return ack.token >= TOKEN_MIN and bool(ack.offsets)
+
+
+def _refusals(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:
+    return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
+
+
+def _refusal(ack: Ack, error: LogMQError) -> LogMQError:
+    """The error for an acknowledgement. A worker whose queue is gone has lost its lock, and can take other jobs."""
+    if _has_receipt(ack) and isinstance(error, UnknownGroup | UnknownQueue | UnknownTopic):
+        return unknown_attempt(ack.topic, JobId(ack.partition, ack.offsets[0]))
+    return error

@@ -1,0 +1,326 @@
+"""Finds the messages of a job in a log, by the job's uuid or id, with little memory and no work at a start.
+
+The log is divided into blocks of some thousand messages. The queue's state has only the range of uuids and ids in each
+block. Both grow with time, so those ranges rule out most blocks. For the others, a table has a hash of each key:
+
+    | uuid hashes, 4 bytes each | id hashes, 4 bytes each | offsets, 8 bytes each |      all little-endian
+
+A table can always be made again from its block. Those of a results topic are also stored in it, since jobs that were
+delayed or retried widen its ranges, and a lookup may then need many tables.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from bisect import bisect_left
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+from itertools import compress
+from typing import NamedTuple
+from zlib import crc32
+
+from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.records import page_of
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.changes import Indexed
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import Block, JobKeys, Range
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
+from logmq.limits import JOB_INDEX_BLOCK_COUNT, READ_SIZE
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.records.records import BatchRecord
+from logmq.wire.jobs import JobId
+
+_HASH = struct.Struct("<I")
+_OFFSET = struct.Struct("<q")
+_ROW_SIZE = 2 * _HASH.size + _OFFSET.size
+_NO_HASH = bytes(_HASH.size)
+_EVERYTHING = Range(0, NEVER)
+_BLOCKS_PER_TURN = 50
+_MESSAGES_PER_TURN = 500
+
+
+class IndexedLog(NamedTuple):
+    """One partition with the messages of a queue's jobs, or with their records."""
+
+    topic: TopicMetadata
+    partition: int
+    number: int
+    generation: int
+    """These two are those of its `Block`s."""
+    keys_of: Callable[[BatchRecord], JobKeys]
+    store_table: Callable[[bytes, bytes], Awaitable[int]] | None = None
+    """Appends a key and a table to the partition, and returns the offset."""
+
+
+def _hash_of(key: str | JobId) -> bytes:
+    return _HASH.pack(crc32(key.encode() if isinstance(key, str) else b"%d-%d" % key))
+
+
+def _rank_of(key: str | JobId) -> int:
+    """A number that grows with time: the milliseconds in a UUID of version 7, or a job's offset."""
+    return int(key[:8] + key[9:13], 16) if isinstance(key, str) else key.offset
+
+
+class _OpenBlock:
+    """The keys of the messages from `start` on."""
+
+    def __init__(self, start: int) -> None:
+        self.start = start
+        self.count = 0
+        self._uuids: list[str] = []
+        self._ids: list[JobId] = []
+        self._uuid_hashes = bytearray()
+        self._id_hashes = bytearray()
+        self._offsets = bytearray()
+
+    def add(self, offset: int, uuid: str | None, id: JobId | None) -> None:
+        self.count += 1
+        self._offsets += _OFFSET.pack(offset)
+        self._uuid_hashes += _NO_HASH if uuid is None else _hash_of(uuid)
+        self._id_hashes += _NO_HASH if id is None else _hash_of(id)
+        if uuid is not None:
+            self._uuids.append(uuid)
+        if id is not None:
+            self._ids.append(id)
+
+    def table(self) -> bytes:
+        return b"".join((self._uuid_hashes, self._id_hashes, self._offsets))
+
+    def ranges(self) -> tuple[Range, Range]:
+        """The ranks of its uuids, and of its ids."""
+        uuids = [_rank_of(min(self._uuids)), _rank_of(max(self._uuids))] if self._uuids else []
+        offsets = [id.offset for id in self._ids]
+        return _range_of(uuids), _range_of(offsets)
+
+
+def _range_of(ranks: list[int]) -> Range:
+    return Range(min(ranks), max(ranks) + 1) if ranks else Range(0, 0)
+
+
+def _offsets_in(table: bytes, key: str | JobId) -> Iterator[int]:
+    """The offsets of the messages that may have this key, the newest first."""
+    column_size = len(table) // _ROW_SIZE * _HASH.size
+    start = 0 if isinstance(key, str) else column_size
+    wanted = _hash_of(key)
+    position = start + column_size
+    while (position := table.rfind(wanted, start, min(position + _HASH.size - 1, start + column_size))) >= 0:
+        row, misalignment = divmod(position - start, _HASH.size)
+        if not misalignment:
+            yield _OFFSET.unpack_from(table, 2 * column_size + row * _OFFSET.size)[0]
+
+
+def _offsets_of_uuids(table: bytes, hashes: set[int]) -> list[int]:
+    """The offsets of the messages that may have uuids with these hashes, in ascending order."""
+    count = len(table) // _ROW_SIZE
+    rows = compress(range(count), map(hashes.__contains__, struct.unpack_from(f"<{count}I", table)))
+    return [_OFFSET.unpack_from(table, 2 * count * _HASH.size + row * _OFFSET.size)[0] for row in rows]
+
+
+class JobIndex:
+    """The index of one log. Not thread-safe."""
+
+    def __init__(self, queue: Queue, log: IndexedLog) -> None:
+        self.log = log
+        self.is_replaced = False
+        """Set once another index has the log. Work that is under way must then leave the queue's blocks alone."""
+        self._queue = queue
+        self._logs = queue.context.logs
+        self._cache = queue.context.index_tables
+        self._partition = TopicPartition(log.topic.name, log.partition)
+        self._following = asyncio.Lock()
+        blocks = self._blocks()
+        self._cursor = blocks[-1].end if blocks else 0
+        self._open = _OpenBlock(self._cursor)
+
+    def _blocks(self) -> list[Block]:
+        blocks = self._queue.state.blocks.get(self.log.number, [])
+        return blocks if blocks and blocks[-1].generation == self.log.generation else []
+
+    # -- following the log -------------------------------------------------------------------------------------------
+
+    def add(self, first_offset: int, keys: list[JobKeys]) -> None:
+        """Note messages that were just appended, which saves reading them. Otherwise `catch_up` reads them later."""
+        if self._cursor != first_offset or self._following.locked():
+            return
+        for offset, (uuid, id) in enumerate(keys, first_offset):
+            self._open.add(offset, uuid, id)
+        self._cursor += len(keys)
+
+    @property
+    def is_block_full(self) -> bool:
+        """Whether `catch_up` would close a block at once."""
+        return self._open.count >= JOB_INDEX_BLOCK_COUNT and not self._following.locked()
+
+    def lag(self, start: int = 0) -> int:
+        """About how many offsets from `start` on are in no closed block."""
+        return self._logs.records.bounds(self._partition).last_stable_offset - max(start, self._open.start)
+
+    async def catch_up(self, start: int = 0) -> None:
+        """Index the log up to its end. Nobody will look for messages before `start`. Raises: LogMQError."""
+        async with self._following:
+            await self._logs.refresh_bounds([self._partition])
+            bounds = self._logs.records.bounds(self._partition)
+            self._fit_to(bounds.log_start_offset, bounds.high_watermark)
+            if (start := max(start, bounds.log_start_offset)) > self._cursor:
+                self._cursor = start
+                self._open = _OpenBlock(start)
+
+            while True:
+                if self._open.count >= JOB_INDEX_BLOCK_COUNT:
+                    await self._close_block()
+                if self._cursor >= bounds.last_stable_offset or not await self._follow():
+                    return
+
+    def _fit_to(self, log_start: int, log_end: int) -> None:
+        """Forget the blocks that retention has deleted, and those that the log has lost."""
+        blocks = self._blocks()
+        while blocks and blocks[0].end <= log_start:
+            del blocks[0]
+        while blocks and blocks[-1].end > log_end:
+            blocks.pop()
+        if self._cursor > log_end:
+            self._cursor = blocks[-1].end if blocks else 0
+            self._open = _OpenBlock(self._cursor)
+
+    async def _follow(self) -> bool:
+        """Read the next messages. Returns whether there were any."""
+        cursor = self._cursor
+        try:
+            self._cursor = await self._read_into(self._open, cursor, NEVER)
+        except Damaged as error:  # a block without a table is read for each lookup, until its files are put back
+            await self._close_block()
+            self._cursor = max(cursor + 1, error.next_offset)
+            self._store_block(_EVERYTHING, _EVERYTHING)
+        return self._cursor > cursor
+
+    async def _read_into(self, block: _OpenBlock, offset: int, end: int) -> int:
+        """Add the messages of one chunk. Returns the offset after them. Raises: Damaged, Unavailable."""
+        await asyncio.sleep(0)
+        try:
+            chunk = await read(self._logs, self._partition, offset, READ_SIZE)
+            page = await page_of(self.log.topic, chunk, offset, count_max=JOB_INDEX_BLOCK_COUNT, size_max=READ_SIZE)
+        except OffsetOutOfRange as error:
+            return max(offset, error.log_start_offset)
+        except UnreadableBatch as error:
+            return error.next_offset
+        for message in page.records:
+            if message.offset < end:
+                block.add(message.offset, *self.log.keys_of(message))
+        return page.next_offset
+
+    async def _close_block(self) -> None:
+        block = self._open
+        if not block.count:
+            return
+        table_offset = None
+        if self.log.store_table is not None:
+            with suppress(LogMQError):  # it is made again when it is needed
+                table_offset = await self.log.store_table(_table_key(block.start, self._cursor), block.table())
+        self._store_block(*block.ranges(), table_offset)
+        if table_offset == self._cursor:
+            self._cursor += 1
+
+    def _store_block(self, uuids: Range, ids: Range, table_offset: int | None = None) -> None:
+        """Close the open block at the cursor."""
+        state = self._queue.state
+        self._queue.topic()
+        block = Block(self.log.number, self.log.generation, self._open.start, self._cursor, uuids, ids, table_offset)
+        if not self.is_replaced:
+            self._queue.apply(Indexed(state.number, [block]))
+        self._open = _OpenBlock(self._cursor)
+
+    # -- looking up --------------------------------------------------------------------------------------------------
+
+    async def messages_of(self, key: str | JobId, start: int = 0) -> AsyncGenerator[list[BatchRecord], None]:
+        """The messages with a key, block by block: first the open one, and then the most likely ones.
+
+        Those of a block are the newest first. Raises: Unavailable; Damaged, after all that can be read.
+        """
+        await self.catch_up(start)
+        rank = _rank_of(key)
+        by_range = [(block.uuids if isinstance(key, str) else block.ids, block) for block in self._blocks()]
+        likely = sorted((one.end, block.start, block) for one, block in by_range if one.start <= rank < one.end)
+        blocks = [None, *(block for _, _, block in likely if block.end > start)]
+
+        damage = None
+        for number, block in enumerate(blocks, 1):
+            try:
+                table = self._open.table() if block is None else await self._table_of(block)
+                found = [await self._message_at(offset) for offset in _offsets_in(table, key)]
+            except Damaged as error:
+                damage = error
+                continue
+            if matching := [one for one in found if one is not None and key in self.log.keys_of(one)]:
+                yield matching
+            if not number % _BLOCKS_PER_TURN:
+                await asyncio.sleep(0)
+        if damage is not None:
+            raise damage
+
+    async def messages_of_uuids(
+        self, uuids: Collection[str], damage: list[Damaged], start: int = 0
+    ) -> AsyncGenerator[BatchRecord, None]:
+        """The messages that may have any of these uuids, in ascending order. Raises: Unavailable.
+
+        Unlike `messages_of`, it reads each block and each batch only once, however many of the uuids it has. Unreadable
+        ranges that may have more such messages are added to `damage`.
+        """
+        await self.catch_up(start)
+        ranks = sorted(map(_rank_of, uuids))
+        hashes = {crc32(uuid.encode()) for uuid in uuids}
+        open_table = self._open.table()  # now, since the block may be closed during the reads
+        likely = [
+            one for one in self._blocks() if bisect_left(ranks, one.uuids.start) < bisect_left(ranks, one.uuids.end)
+        ]
+
+        for block in [*(one for one in likely if one.end > start), None]:
+            try:
+                offsets = _offsets_of_uuids(open_table if block is None else await self._table_of(block), hashes)
+            except Damaged as error:
+                damage.append(error)
+                continue
+            while offsets:
+                some = offsets[:_MESSAGES_PER_TURN]
+                selection = await self._queue.context.reader.select(self.log.topic, self.log.partition, some, READ_SIZE)
+                damage += [Damaged(str(self._partition), *one) for one in selection.damaged]
+                messages = selection.records()
+                for message in filter(None, messages.values()):
+                    yield message
+                del offsets[: len(messages)]
+                await asyncio.sleep(0)
+
+    async def _table_of(self, block: Block) -> bytes:
+        key = (self.log.topic.id, self.log.partition, block)
+        if (table := self._cache.get(key)) is None:
+            table = await self._stored_table(block) or await self._rebuilt_table(block)
+            self._cache.put(key, table)
+        return table
+
+    async def _stored_table(self, block: Block) -> bytes | None:
+        with suppress(Damaged):
+            stored = None if block.table_offset is None else await self._message_at(block.table_offset)
+            if stored is not None and stored.key == _table_key(block.start, block.end):
+                return stored.value
+        return None
+
+    async def _rebuilt_table(self, block: Block) -> bytes:
+        rebuilt = _OpenBlock(block.start)
+        offset = block.start
+        while offset < block.end and (following := await self._read_into(rebuilt, offset, block.end)) > offset:
+            offset = following
+        return rebuilt.table()
+
+    async def _message_at(self, offset: int) -> BatchRecord | None:
+        """None if it has been deleted. Raises: Damaged, Unavailable."""
+        try:
+            chunk = await read(self._logs, self._partition, offset, 1)
+            page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)
+        except (OffsetOutOfRange, UnreadableBatch):
+            return None
+        return next((one for one in page.records if one.offset == offset), None)
+
+
+def _table_key(start: int, end: int) -> bytes:
+    return b"index %d %d" % (start, end)

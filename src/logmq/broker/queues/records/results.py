@@ -1,0 +1,497 @@
+"""The results and the records of a queue's jobs: moves them to a topic of their own, and finds them again.
+
+    acknowledgement ----> `Finished`, with both ----> the results topic ----> `ResultsMoved`
+                          one row, and so one commit  a moment later, in batches
+
+The row has only what the queue knows without the job's message. The task and the uuid are added during the move, when
+one read serves many jobs. Only what has not been moved is in memory and in snapshots. A move that is repeated after a
+crash writes the same values under the same keys, so it needs no producer id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from itertools import groupby
+from operator import attrgetter, itemgetter
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.dead_letters import DeadLetters, original_of
+from logmq.broker.queues.letters.letter_topics import name_with_hash
+from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
+from logmq.broker.queues.records.task_counts import TaskCounts
+from logmq.broker.queues.state.changes import Finished, ResultsMoved
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import RESULTS_LOG, JobEnd, JobResult
+from logmq.broker.queues.storing.stored_ends import (
+    Enqueued,
+    Messages,
+    StoredEnd,
+    ends_of,
+    jobs_of,
+    keys_of,
+    stored_end_of,
+)
+from logmq.errors import Damaged, LogMQError, TopicExists, UnknownTopic
+from logmq.limits import JOB_RESULT_SIZE_MAX, JOB_RESULTS_UNMOVED_SIZE, KIB, MIB, QUEUE_RETRY_S, RETAINED_SEGMENTS
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records.records import BatchRecord, batch_of, encode, encode_fields
+from logmq.storage.calls import all_stored, wait_for_capacity
+from logmq.storage.engine import Append
+from logmq.turns import in_turns
+from logmq.wire.job_records import JobRecord, identity_of
+from logmq.wire.jobs import JobId
+
+_GATHER_S = 0.1
+"""How long results wait for others, so that moving them adds few commits."""
+_MOVE_WAIT_S = 0.3
+_BATCH_SIZE = 64 * KIB
+_BATCH_COUNT = 100
+"""A lookup reads a whole batch."""
+_MOVE_SIZE = 2 * MIB
+_MOVE_COUNT = 6_000
+_JOBS_PER_TURN = 500
+_LETTERS_AT_ONCE = 50
+_HOLD_STEP_MAX_MS = 3_600_000
+"""A hold is stored in Meta, so it moves on in steps. With a short retention, a step is about one segment."""
+_PROBLEM = "results"
+_FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
+
+
+def results_topic(group: str, topic: str) -> str:
+    """The name of the topic that has a queue's results."""
+    return name_with_hash(f"results.{topic}.{group}", f"{topic} {group}")
+
+
+class Results:
+    """The results and records of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue, dead_letters: DeadLetters) -> None:
+        self.counts = TaskCounts(queue.context)
+        self.move_count = 0
+        self._dead_letters = dead_letters
+        self._index: JobIndex | None = None
+        self._queue = queue
+        self._state = queue.state
+        self._logs = queue.context.logs
+        self._name = results_topic(queue.state.group, queue.state.topic)
+        entry = queue.context.registry.of_group(queue.state.group).get(queue.state.topic)
+        self.hold = {name: one for name, one in (entry.letters if entry else {}).items() if name == self._name}
+        """What retention has to leave of the topic, for jobs that run after others. See `Registration.letters`."""
+        self._mover = queue.chore("moving results", self._run)
+        self._moving = asyncio.Lock()
+        self._has_moved = asyncio.Event()
+        queue.owner.after(Finished, self._start)
+        self._start()
+
+    def close(self) -> None:
+        """Stop counting."""
+        self.counts.close()
+
+    @asynccontextmanager
+    async def deleting(self) -> AsyncIterator[None]:
+        """Delete the topic, and keep moves from creating it again while the block deletes the queue.
+
+        In the other order, nothing would tell after a crash that the topic has to go. Raises: Unavailable.
+        """
+        async with self._moving:
+            with suppress(UnknownTopic):
+                await self._queue.context.drop_topic(self._name)
+            yield
+
+    # -- finding -----------------------------------------------------------------------------------------------------
+
+    async def find(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
+        """How the job with this message has ended, unless that is unknown or has expired.
+
+        Raises: Damaged, Unavailable.
+        """
+        if (unmoved := self._unmoved_end(id)) is not None:
+            needs_more = message is None or (unmoved.end is not None and unmoved.end.original is not None)
+            messages = await self._messages([unmoved]) if needs_more else {id: Enqueued.of(message)}
+            return next(filter(self._is_kept, ends_of(unmoved, messages)), None)
+
+        found = []
+        async with aclosing(self._stored_ends(id)) as stored:
+            async for offset, end in stored:
+                if self._is_final(end):
+                    return end
+                if self.belongs_to(end, message):
+                    found.append((offset, end))
+        last = max(found, key=itemgetter(0))[1] if found else None
+        return None if last is None or last.has_next_attempt else last
+
+    def _is_final(self, end: StoredEnd) -> bool:
+        """Whether its job can have no later end. An earlier one may follow it, if a replaced broker was moving that."""
+        is_last = end.record is None or end.record.outcome in _FINAL or end.is_reported
+        return is_last and end.version == self._state.version
+
+    def _unmoved_end(self, id: JobId) -> JobResult | None:
+        """The newest one, cut down to this job if it is one of many that were cancelled together."""
+        unmoved = self._state.unmoved_results
+        keys = self._state.end_keys(id)
+        if id in self._queue.cancelled:
+            for one in reversed(unmoved.values()):
+                end = one.end
+                if end is not None and end.partition == id.partition and id.offset in end.offsets:
+                    return replace(one, key=keys[1], end=replace(end, offsets=[id.offset]))
+        return max(filter(None, map(unmoved.get, keys)), key=attrgetter("time_ms"), default=None)
+
+    async def history(self, id: JobId, message: BatchRecord | None) -> list[JobRecord]:
+        """The records of a job that have not expired, the oldest first. Raises: as `find`."""
+        prefix = self._state.result_key(id) + b"#"
+        unmoved = [one for key, one in self._state.unmoved_results.items() if key.startswith(prefix)]
+        unmoved += filter(None, [self._unmoved_end(id)])
+        messages = await self._messages(unmoved)
+        stored = sorted([pair async for pair in self._stored_ends(id)], key=itemgetter(0))
+
+        ends = [end for _, end in stored] + [end for one in unmoved for end in ends_of(one, messages)]
+        replaced = {end.replaced_key for end in ends if end.is_reported}
+        ends = [end for end in ends if not (end.key in replaced and end.outcome == "acknowledged")]
+        records = [end.record for end in ends if end.record is not None and self.belongs_to(end, message)]
+        return list(dict.fromkeys(records))  # a move may have been repeated
+
+    async def unmoved_ends(self, ids: Iterable[JobId]) -> dict[JobId, StoredEnd]:
+        """How those of these jobs have ended whose records have yet to be moved. Raises: Unavailable."""
+        unmoved = list(filter(None, map(self._unmoved_end, ids)))
+        messages = await self._messages(unmoved)
+        return {end.id: end for one in unmoved for end in ends_of(one, messages)}
+
+    async def last_ends(
+        self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
+    ) -> dict[str, StoredEnd]:
+        """The newest that the topic has for each of these jobs, even if it has expired.
+
+        For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
+        """
+        try:
+            index = self._index_of(await self._logs.topics.find(self._name))
+        except UnknownTopic:
+            return {}
+        found: dict[str, StoredEnd] = {}
+        async for message in index.messages_of_uuids(uuids, damage):
+            end = stored_end_of(message)
+            if end is None or end.record is None or (uuid := end.record.uuid) is None or uuid not in uuids:
+                continue
+            if uuid not in found or found[uuid].id != end.id or not self._is_final(found[uuid]):
+                found[uuid] = end if with_results else replace(end, result=None)
+        return found
+
+    async def id_of(self, uuid: str) -> JobId | None:
+        """The id of the job with this uuid, if the topic has a record of it. Raises: as `find`.
+
+        Each retry of a Celery task is a new job with the same uuid. Their reports may arrive in any order.
+        """
+        found = []
+        async with aclosing(self._stored_ends(uuid)) as stored:
+            async for _, end in stored:
+                if end.record is not None and await self._is_current(end):
+                    found.append((end.record.enqueued_ms or 0, end.id))
+                    may_have_later_job = end.outcome == "acknowledged" or (end.is_reported and end.outcome == "retried")
+                    if not may_have_later_job:
+                        break
+        return max(found)[1] if found else None
+
+    async def retried_ms(self, id: JobId) -> int | None:
+        """When Celery sent a new job to retry this one; None if it is not known to have. Raises: Unavailable."""
+        with suppress(Damaged):
+            end = await self.find(id, None)
+            if end is not None and end.record is not None and end.record.outcome == "retried":
+                return end.record.finished_ms
+        return None
+
+    async def _is_current(self, end: StoredEnd) -> bool:
+        """Whether something in the topic is about the job that has its id now."""
+        if end.version == self._state.version:
+            return True
+        messages = await self._dead_letters.messages(end.id.partition, [end.id.offset])
+        return self.belongs_to(end, messages.get(end.id.offset))
+
+    async def id_of_formerly_dead(self, uuid: str) -> JobId | None:
+        """The id of the job with this uuid, if it has been dead, and its record has yet to be moved."""
+        unmoved = [one for one in self._state.unmoved_results.values() if one.end is not None and one.end.letters]
+        messages = await self._messages(unmoved)
+        return next((id for id, message in messages.items() if message.uuid == uuid), None)
+
+    async def _stored_ends(self, key: str | JobId) -> AsyncGenerator[tuple[int, StoredEnd], None]:
+        """What the topic has for a job and has not expired, each with its offset."""
+        try:
+            index = self._index_of(await self._logs.topics.find(self._name))
+        except UnknownTopic:
+            return
+        async with aclosing(index.messages_of(key)) as blocks:
+            async for messages in blocks:
+                for message in messages:
+                    if (end := stored_end_of(message)) is not None and self._is_kept(end):
+                        yield message.offset, end
+
+    def _is_kept(self, end: StoredEnd) -> bool:
+        expired_ms = self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+        return end.time_ms > expired_ms and self._is_wanted(end)
+
+    def _is_wanted(self, end: StoredEnd) -> bool:
+        is_other_message = end.record is not None and end.record.task is None and end.record.enqueued_ms is not None
+        return not (is_other_message and end.result is None and self._queue.settings.records_only_tasks)
+
+    def belongs_to(self, end: StoredEnd, message: BatchRecord | None) -> bool:
+        """Whether something in the topic is about the job with this message.
+
+        A queue gets another version when its offsets are set, but also when a loss of data gives ids to new jobs.
+        """
+        if end.version == self._state.version:
+            return True
+        if end.record is None or end.record.enqueued_ms is None:
+            return False
+        if message is None:
+            return True
+        return (end.record.enqueued_ms, end.record.uuid) == (message.timestamp_ms, identity_of(message).uuid)
+
+    def _index_of(self, topic: TopicMetadata) -> JobIndex:
+        if self._index is None or self._index.log.generation != topic.id:
+            if self._index is not None:
+                self._index.is_replaced = True
+            self._index = JobIndex(self._queue, IndexedLog(topic, 0, RESULTS_LOG, topic.id, keys_of, self._store_table))
+        return self._index
+
+    def index(self) -> JobIndex | None:
+        """The index of the topic, if there is one."""
+        topic = self._logs.topics.by_name.get(self._name)
+        return None if topic is None else self._index_of(topic)
+
+    async def _store_table(self, key: bytes, table: bytes) -> int:
+        now_ms = self._queue.context.clock.now_ms()
+        data = encode([BatchRecord(0, now_ms, key, table)])
+        append = Append(TopicPartition(self._name, 0), data, (0,), (0,), 1, now_ms)
+        return all_stored(await self._logs.records.append([append]))[0].first_offset
+
+    @property
+    def lacks_hold(self) -> bool:
+        """Whether the topic exists, and has no hold."""
+        return not self.hold and self._name in self._logs.topics.by_name
+
+    async def keep_for(self, enqueued_ms: int) -> None:
+        """Let `hold` keep all that had not expired at this time, which may be NEVER. Raises: Unavailable."""
+        if enqueued_ms == NEVER or self._name not in self._logs.topics.by_name:
+            self.hold = {}
+            return
+        retention_ms = self._queue.settings.result_retention_ms
+        time_ms = max(0, enqueued_ms - retention_ms)
+        step_ms = min(_HOLD_STEP_MAX_MS, retention_ms // RETAINED_SEGMENTS)
+
+        partition = TopicPartition(self._name, 0)
+        await self._logs.refresh_bounds([partition])
+        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % step_ms)
+        self.hold = {self._name: {0: offset}}
+
+    async def adopt_retention(self) -> None:
+        """Give the topic, if there is one, the group's retention. Raises: DiskFull, Unavailable."""
+        retention_ms = self._queue.settings.result_retention_ms
+        with suppress(UnknownTopic):
+            if self._logs.topics.get(self._name).settings.retention_ms != retention_ms:
+                await self._logs.topics.alter(self._name, overrides={"retention.ms": str(retention_ms)})
+
+    # -- moving ------------------------------------------------------------------------------------------------------
+
+    async def wait_for_move(self) -> None:
+        """Wait until the records of the jobs that have just ended are in the topic, but only for a moment."""
+        newest = next(reversed(self._state.unmoved_results.values()), None)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_MOVE_WAIT_S):
+                while newest is not None and self._state.unmoved_results.get(newest.key) is newest:
+                    self._has_moved.clear()
+                    await self._has_moved.wait()
+
+    def _start(self, _change: object = None) -> None:
+        if self._state.unmoved_results and self._queue.closed is None:
+            self._mover.start()
+
+    async def _run(self) -> None:
+        pause_s = _GATHER_S
+        while self._state.unmoved_results:
+            await asyncio.sleep(pause_s)
+            try:
+                async with self._moving:
+                    pause_s = await self._move()
+            except LogMQError as error:
+                problem = f"results stay in the queue until they can be stored in {self._name}: {error}"
+                self._queue.report_problem(_PROBLEM, problem)
+                self._give_up_records()
+                if self._logs.alone:
+                    with suppress(LogMQError):
+                        await self._copy_messages()
+                pause_s = QUEUE_RETRY_S
+            else:
+                self._queue.problems.pop(_PROBLEM, None)
+
+    async def _move(self) -> float:
+        """Move the oldest results. Returns how long to wait before the next move."""
+        chosen = self._oldest()
+        has_more = len(chosen) < len(self._state.unmoved_results)
+        await self._queue.log.flush()  # a result that a crash could undo must not replace that of a later attempt
+        if batches := await self._batches_of(chosen):
+            await self._append(batches)
+
+        moved = [result for result in chosen if self._state.unmoved_results.get(result.key) is result]
+        self._forget(moved)
+        if not has_more:
+            self._queue.records.copies.clear()
+        self.move_count += 1
+        self._has_moved.set()
+        if self._index is not None and self._index.is_block_full:
+            with suppress(LogMQError):  # the next lookup tries again
+                await self._index.catch_up()
+        return max(self._charge(moved), 0 if has_more else _GATHER_S)
+
+    async def _append(self, batches: list[list[StoredEnd]]) -> None:
+        topic = await self._open_topic()
+        partition = TopicPartition(topic.name, 0)
+        appends = [_append_of(partition, batch) async for batch in in_turns(batches, _JOBS_PER_TURN // _BATCH_COUNT)]
+        await wait_for_capacity(self._logs.records)
+        places = all_stored(await self._logs.records.append(appends))
+
+        index = self._index_of(topic)
+        for batch, place in zip(batches, places, strict=True):
+            index.add(place.first_offset, [end.keys() for end in batch])
+            self.counts.count(batch)
+
+    def _oldest(self) -> list[JobResult]:
+        """As many as one move takes."""
+        chosen = []
+        size = count = 0
+        for result in self._state.unmoved_results.values():
+            chosen.append(result)
+            size += result.size
+            count += 1 if result.end is None else len(result.end.offsets)
+            if size >= _MOVE_SIZE or count >= _MOVE_COUNT:
+                break
+        return chosen
+
+    async def _batches_of(self, results: list[JobResult]) -> list[list[StoredEnd]]:
+        batches: list[list[StoredEnd]] = []
+        size = 0
+        for start in range(0, len(results), _JOBS_PER_TURN):
+            some = results[start : start + _JOBS_PER_TURN]
+            messages = await self._messages(some)
+            for result in some:
+                end_size = result.size if result.end is None else result.size // len(result.end.offsets)
+                for end in filter(self._is_wanted, ends_of(result, messages)):
+                    if not batches or size + end_size > _BATCH_SIZE or len(batches[-1]) == _BATCH_COUNT:
+                        batches.append([])
+                        size = 0
+                    batches[-1].append(end)
+                    size += end_size
+        return batches
+
+    async def _messages(self, results: Sequence[JobResult]) -> Messages:
+        """What the messages of their jobs say, or else their dead letters."""
+        ids = {id for result in results for id in jobs_of(result)}
+        copies = self._queue.records.copies
+        messages = {id: copy for id in ids if (copy := copies.get(id)) is not None}
+        for index, of_partition in groupby(sorted(ids.difference(messages)), itemgetter(0)):
+            offsets = [offset for _, offset in of_partition]
+            while offsets and (found := await self._dead_letters.messages(index, offsets)):
+                messages.update({JobId(index, offset): Enqueued.of(one) for offset, one in found.items() if one})
+                del offsets[: len(found)]
+                await asyncio.sleep(0)
+
+        for result in results:
+            if result.end is not None and result.end.letters:
+                await self._add_letters(result.end, messages)
+            if result.end is not None and result.end.reported_finish_ms is not None:
+                await self._add_acknowledged(JobId(result.end.partition, result.end.offsets[0]), messages)
+        return messages
+
+    async def _add_acknowledged(self, id: JobId, messages: dict[JobId, Enqueued]) -> None:
+        """Add what the record of a Celery task says, if retention has deleted its message while it ran."""
+        if id in messages:
+            return
+        async for _, end in self._stored_ends(id):
+            if end.record is not None and end.outcome == "acknowledged" and end.version == self._state.version:
+                messages[id] = Enqueued(end.record.task, end.record.uuid, end.record.enqueued_ms, is_celery=True)
+        await asyncio.sleep(0)
+
+    async def _add_letters(self, end: JobEnd, messages: dict[JobId, Enqueued]) -> None:
+        """Add what the dead letters say for the jobs that `messages` lacks."""
+        index = end.partition
+        for destination, places in end.letters:
+            lacking = [offset for offset in end.offsets if offset in places and JobId(index, offset) not in messages]
+            for start in range(0, len(lacking), _LETTERS_AT_ONCE):
+                some = {offset: places[offset] for offset in lacking[start : start + _LETTERS_AT_ONCE]}
+                for offset, letter in (await self._dead_letters.lookup.read(index, destination, some)).items():
+                    messages[JobId(index, offset)] = Enqueued.of(original_of(letter, offset))
+                await asyncio.sleep(0)
+
+    def _forget(self, results: list[JobResult]) -> None:
+        keys = [result.key for result in results]
+        self._queue.apply(ResultsMoved(self._state.number, keys))
+        self._queue.wake()
+
+    async def _copy_messages(self) -> None:
+        """Let retention delete the messages that only records need. On a full disk, nothing else may make room."""
+        copies = self._queue.records.copies
+        unmoved = list(self._state.unmoved_results.values())
+        async for start in in_turns(range(0, len(unmoved), _JOBS_PER_TURN), 1):
+            some = [one for one in unmoved[start : start + _JOBS_PER_TURN] if not copies.keys() >= set(jobs_of(one))]
+            messages = await self._messages(some)
+            copies.update((id, messages.get(id)) for result in some for id in jobs_of(result))
+
+    def _give_up_records(self) -> None:
+        """Drop the oldest records without results, before they would keep the queue from handing out jobs."""
+        excess = self._state.unmoved_size - JOB_RESULTS_UNMOVED_SIZE // 2
+        dropped = []
+        for result in self._state.unmoved_results.values():
+            if excess <= 0:
+                break
+            if result.value is None:
+                dropped.append(result)
+                excess -= result.size
+        if dropped:
+            self._forget(dropped)
+            problem = f"the records of some jobs were dropped, because they could not be stored in {self._name}"
+            self._queue.report_problem("records", problem)
+
+    def _charge(self, results: list[JobResult]) -> float:
+        """Charge results to the produce quotas of their workers. Returns the seconds until the debts are paid."""
+        users = self._queue.context.users()
+        sizes = Counter[str]()
+        for result in results:
+            if result.value is not None:
+                sizes[result.user] += result.size
+        return max([users.charge_produce(user, size) for user, size in sizes.items() if user and users], default=0)
+
+    async def _open_topic(self) -> TopicMetadata:
+        topics = self._logs.topics
+        with suppress(UnknownTopic):
+            return await topics.find(self._name)
+        settings = {
+            "cleanup.policy": "delete",
+            "retention.ms": str(self._queue.settings.result_retention_ms),
+            "retention.bytes": "none",
+            "max.message.bytes": str(JOB_RESULT_SIZE_MAX + _BATCH_SIZE),
+        }
+        with suppress(TopicExists):
+            await topics.create(self._name, format=Format.BATCH, partition_count=1, overrides=settings)
+        return await topics.find(self._name)
+
+
+def _append_of(partition: TopicPartition, ends: list[StoredEnd]) -> Append:
+    """One batch, whose records have the times at which their jobs were done."""
+    count = len(ends)
+    times_ms = [end.time_ms for end in ends]
+    first_ms = min(times_ms)
+    keys = [end.key for end in ends]
+    values = [end.result or b"" for end in ends]
+    headers = [end.headers() for end in ends]
+    data = batch_of(
+        body=encode_fields(keys, values, headers, [time_ms - first_ms for time_ms in times_ms], range(count)),
+        base_offset=0,
+        last_offset_delta=count - 1,
+        record_count=count,
+        base_timestamp_ms=first_ms,
+        max_timestamp_ms=max(times_ms),
+    )
+    return Append(partition, data, (0,), (0,), count, max(times_ms))

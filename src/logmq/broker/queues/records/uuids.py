@@ -1,0 +1,161 @@
+"""Finds the job of a queue that has a uuid.
+
+A job that has ended is found by its record, and one that has not by its message. The queue decodes messages for that
+only when somebody asks, or when it has a lasting backlog that would take long to decode then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import aclosing, suppress
+from itertools import chain, islice
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
+from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.state.values import JobKeys
+from logmq.errors import Damaged, LogMQError
+from logmq.limits import DEAD_JOBS_SEARCHED_MAX, JOB_INDEX_BLOCK_COUNT
+from logmq.records.records import BatchRecord
+from logmq.turns import in_turns
+from logmq.wire.job_records import identity_of
+from logmq.wire.jobs import JobId
+
+_LAG_MAX = 4 * JOB_INDEX_BLOCK_COUNT
+"""So many messages are decoded in some tens of milliseconds."""
+_BACKLOG_AGE_S = 20.0
+"""A backlog that is worked off sooner is not worth indexing."""
+_LETTERS_PER_TURN = 20
+
+
+def _keys_of(message: BatchRecord) -> JobKeys:
+    return identity_of(message).uuid, None
+
+
+class Uuids:
+    """The uuids of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue, results: Results, dead_letters: DeadLetters) -> None:
+        self._queue = queue
+        self._results = results
+        self._dead_letters = dead_letters
+        self._indexes: dict[int, JobIndex] = {}
+        self._of_dead_jobs: dict[JobId, str | None] = {}
+        self._indexing = queue.chore("indexing jobs", self._catch_up)
+        self._behind: list[tuple[JobIndex, int]] = []
+        """The indexes that it works on, each with its start."""
+        self._backlog_since_s: float | None = None
+
+    async def find(self, uuid: str) -> JobId | None:
+        """The id of the job; None if there is none, or its record has expired. Raises: Damaged, Unavailable."""
+        move_count = self._results.move_count
+        try:
+            found = await self._results.id_of(uuid)
+        except Damaged:
+            if (found := await self._find_in_queue(uuid)) is None:
+                raise
+        found = found or await self._find_in_queue(uuid)
+        if found is None and self._results.move_count != move_count:  # it may have ended during the search
+            return await self._results.id_of(uuid)
+        return found
+
+    async def find_unrecorded(
+        self, uuids: Collection[str], damage: list[Damaged]
+    ) -> dict[str, tuple[JobId, str | None]]:
+        """The ids and tasks of those of these jobs that have no record in the results topic yet, and of some that do.
+
+        For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
+        """
+        found: dict[str, tuple[JobId, str | None]] = {}
+        for partition, start in self._starts().items():
+            index = self._index_of(partition)
+            async for message in index.messages_of_uuids(uuids, damage, start):
+                task, uuid = identity_of(message)
+                if uuid is not None and uuid in uuids:
+                    found.setdefault(uuid, (JobId(partition, message.offset), task))
+            if index.is_replaced:
+                return await self.find_unrecorded(uuids, damage)
+        return found
+
+    async def _find_in_queue(self, uuid: str) -> JobId | None:
+        return await self._find_unfinished(uuid) or await self._find_dead(uuid)
+
+    async def _find_unfinished(self, uuid: str) -> JobId | None:
+        """An outbox may have sent the job twice. The first copy is the one that runs."""
+        for partition, start in self._starts().items():
+            index = self._index_of(partition)
+            async with aclosing(index.messages_of(uuid, start)) as blocks:
+                offsets = [message.offset async for messages in blocks for message in messages]
+            if offsets:
+                return JobId(partition, min(offsets))
+            if index.is_replaced:  # it has lost its blocks meanwhile
+                return await self._find_unfinished(uuid)
+        return None
+
+    async def _find_dead(self, uuid: str) -> JobId | None:
+        return (await self.dead_jobs()).get(uuid) or await self._results.id_of_formerly_dead(uuid)
+
+    async def dead_jobs(self) -> dict[str | None, JobId]:
+        """The dead and the revived jobs by uuid, which outlive their records and messages. Raises: Unavailable."""
+        partitions = self._queue.state.partitions
+        dead = (
+            JobId(index, offset)
+            for index, jobs in partitions.items()
+            for letters in chain(jobs.revived.values(), jobs.dead.values())
+            for offset, _, _ in letters.entries(0)
+        )
+        known = self._of_dead_jobs
+        uuids = {id: known.get(id, "") for id in islice(dead, DEAD_JOBS_SEARCHED_MAX)}
+        async for id in in_turns([id for id, one in uuids.items() if one == ""], _LETTERS_PER_TURN):
+            uuids[id] = identity_of(await self._dead_letters.lookup.letter_of(id)).uuid
+        is_lost = self._dead_letters.lookup.is_lost  # such a letter is read again, since it may come back
+        self._of_dead_jobs = {id: uuid for id, uuid in uuids.items() if uuid is not None or not is_lost(id)}
+        return {uuid: id for id, uuid in reversed(uuids.items())}
+
+    def _starts(self) -> dict[int, int]:
+        """For each partition, the first job that has no record in the results topic yet."""
+        return dict.fromkeys(range(self._queue.topic().partition_count), 0) | self._queue.state.unrecorded_starts()
+
+    def _index_of(self, partition: int) -> JobIndex:
+        """After a seek or a loss of data the queue has another version, and its offsets may stand for other jobs."""
+        topic = self._queue.topic()
+        version = self._queue.state.version
+        index = self._indexes.get(partition)
+        if index is None or (index.log.topic.format, index.log.generation) != (topic.format, version):
+            if index is not None:
+                index.is_replaced = True
+            log = IndexedLog(topic, partition, partition, version, _keys_of)
+            index = self._indexes[partition] = JobIndex(self._queue, log)
+        return index
+
+    # -- in the background -------------------------------------------------------------------------------------------
+
+    def tidy(self) -> None:
+        """Index what would otherwise delay the next lookup. To be called every second or so. Raises: UnknownTopic."""
+        if self._indexing.is_running:
+            return
+        behind = self._lasting_backlog() if self._queue.settings.keeps_records else []
+        if (of_results := self._results.index()) is not None and of_results.lag() > _LAG_MAX:
+            behind.insert(0, (of_results, 0))
+        if behind:
+            self._behind = behind
+            self._indexing.start()
+
+    def _lasting_backlog(self) -> list[tuple[JobIndex, int]]:
+        """The indexes of the topic that have been far behind for a while, each with its first unfinished job."""
+        logs = [(self._index_of(partition), start) for partition, start in self._starts().items()]
+        behind = [(index, start) for index, start in logs if index.lag(start) > _LAG_MAX]
+        now_s = self._queue.context.clock.monotonic()
+        if not behind:
+            self._backlog_since_s = None
+        elif self._backlog_since_s is None:
+            self._backlog_since_s = now_s
+        elif now_s >= self._backlog_since_s + _BACKLOG_AGE_S:
+            return behind
+        return []
+
+    async def _catch_up(self) -> None:
+        with suppress(LogMQError):  # the next round tries again
+            for index, start in self._behind:
+                await index.catch_up(start)

@@ -1,0 +1,288 @@
+"""A queue together with its intake and its dead letters, and the way from ready jobs to a worker's response."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.acknowledgements import acknowledge
+from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.holds import StoredStarts
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.damage import Damage
+from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
+from logmq.broker.queues.intake.key_reader import KeyReader
+from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.split import reason_for
+from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.records.uuids import Uuids
+from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.state.values import Lock, Range
+from logmq.errors import LogMQError
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.records.records import encode
+from logmq.turns import in_turns
+from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
+
+_LOCKS_PER_TURN = 4
+"""Jobs with the same priority may be far apart, so that each lock takes many reads."""
+
+
+class Handout:
+    """The jobs that one request has collected so far, from any number of queues."""
+
+    __slots__ = ("count_left", "failure", "locks", "request", "size_left", "taken")
+
+    def __init__(self, request: TakeRequest) -> None:
+        self.request = request
+        self.count_left = request.count_max
+        self.size_left = request.size_max
+        self.taken: list[Taken] = []
+        self.locks: list[tuple[Queue, Lock]] = []
+        self.failure: LogMQError | None = None
+        """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the request can take no more jobs."""
+        return self.count_left <= 0 or self.size_left <= 0
+
+    @contextmanager
+    def noting_failure(self) -> Iterator[None]:
+        """Keep an error of reading as `failure`, and go on."""
+        try:
+            yield
+        except READ_FAILURES as error:
+            self.failure = error
+
+    def give_back(self) -> None:
+        """Make the jobs ready again, because the worker will not get them."""
+        for queue, lock in self.locks:
+            queue.give_back(lock, list(lock.attempts))
+
+
+class ServedQueue:
+    """A queue together with its intake and its dead letters. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.queue = queue
+        self.damage = Damage(queue)
+        self.intake = Intake(queue, self.damage)
+        self.dead_letters = DeadLetters(queue, self.damage)
+        self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
+        self.results = Results(queue, self.dead_letters)
+        self.uuids = Uuids(queue, self.results, self.dead_letters)
+        self.stored_starts = StoredStarts(queue)
+        self.history = History(queue.context.clock.now_ms())
+        self.requests_lock = asyncio.Lock()
+        """Held by a request that retries or cancels jobs."""
+        self.retry_count = 0
+        """Calls in progress that send dead jobs back."""
+        self.tidied_s = float("-inf")
+        """When its dead letters were last looked after."""
+        self._turn = 0
+        """The partition after the one that has handed out jobs last, which is asked first."""
+
+    def close(self, error: LogMQError) -> None:
+        """Stop all background work. Calls that are in progress fail with `error`."""
+        self.queue.close(error)
+        self.dead_letters.close()
+        self.results.close()
+
+    def add_demand(self, demand: Demand) -> None:
+        """See `DemandQueue.add_demand`."""
+        self.queue.waiters[demand] = None
+        self.intake.watch_again()
+        self.queue.wake()
+
+    def remove_demand(self, demand: Demand) -> None:
+        """See `DemandQueue.remove_demand`."""
+        self.queue.waiters.pop(demand, None)
+
+    async def take(self, handout: Handout) -> None:
+        """Add the jobs that are ready now to a handout. Raises: UnknownPartition, and as `Intake.fill`."""
+        queue = self.queue
+        topic = self.queue.topic()
+        partitions = handout.request.topics[topic.name]
+        for index in partitions or ():
+            if not 0 <= index < topic.partition_count:
+                await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
+                topic = queue.topic()
+        self.intake.note_take()
+        queue.advance()
+        count = len(handout.taken)
+        while True:
+            if queue.settings.is_ordered:
+                await self._keys.read(partitions)
+            if any(jobs.conditional.count for jobs in queue.state.partitions.values()):
+                with handout.noting_failure():
+                    await self.intake.read_duplicates()
+            if queue.ready_count(partitions) < handout.count_left:
+                with handout.noting_failure():
+                    await self.intake.fill(partitions, handout.count_left)
+                if not queue.ready_count(partitions):
+                    await queue.gate.settle(until=lambda: queue.ready_count(partitions))
+                if not queue.ready_count(partitions):
+                    return
+            if topic.format is Format.BATCH and queue.capacity() > 0:
+                try:
+                    await self.intake.find_priorities(topic, partitions, handout.count_left)
+                except READ_FAILURES as error:
+                    handout.failure = error
+            indexes = range(topic.partition_count) if partitions is None else partitions
+            take_ready = self._take_by_priority if queue.state.has_priorities else self._take_in_turn
+            await take_ready(topic, indexes, handout)
+            # Otherwise none of the ready jobs could run after all, but unread messages may have some that can.
+            if len(handout.taken) > count or (queue.ready_count(partitions) and not queue.needs_keys(partitions)):
+                return
+
+    async def _take_in_turn(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
+        queue = self.queue
+        first = self._turn
+        for number in range(first, first + len(indexes)):
+            index = indexes[number % len(indexes)]
+            count = len(handout.taken)
+            if queue.state.partitions[index].ready.count:
+                await self._take_from(topic, index, handout)
+                if len(handout.taken) > count:
+                    self._turn = (number + 1) % len(indexes)
+                if handout.is_full or queue.capacity() <= 0:
+                    return
+
+    async def _take_by_priority(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
+        """Take from whichever partition has the most urgent jobs, again and again. Equal ones take turns."""
+        queue = self.queue
+        partitions = self.queue.state.partitions
+        used = set[int]()
+        in_turn = [*indexes[self._turn :], *indexes[: self._turn]]
+        while not handout.is_full and queue.capacity() > 0:
+            ready = [index for index in in_turn if partitions[index].ready.count]
+            index = max(ready, key=lambda index: partitions[index].most_urgent()[0], default=None)
+            if index is None or (index in used and handout.request.is_kafka):  # its response has a partition once
+                return
+            count = len(handout.taken)
+            await self._take_from(topic, index, handout)
+            if len(handout.taken) == count:
+                if count and self._is_suspect_next(index):
+                    return  # the next request gets it alone
+                in_turn.remove(index)
+                continue
+            used.add(index)
+            self._turn = (indexes.index(index) + 1) % len(indexes)
+            if not len(handout.taken) % _LOCKS_PER_TURN:
+                await asyncio.sleep(0)
+
+    def _is_suspect_next(self, index: int) -> bool:
+        jobs = self.queue.state.partitions[index]
+        if not jobs.ready.count:
+            return False
+        _, ready = jobs.most_urgent()
+        _, attempts = ready.front(1)
+        return self.queue.is_suspect(attempts[0])
+
+    async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
+        queue = self.queue
+        jobs = self.queue.state.partitions[index]
+        while True:
+            ready_count = jobs.ready.count
+            lock = queue.lock_jobs(index, handout.request, handout.count_left)
+            if lock is None:
+                if jobs.ready.count in {0, ready_count}:
+                    return
+                await asyncio.sleep(0)  # it has blocked jobs that wait for their keys, and there may be more
+                continue
+            handout.locks.append((queue, lock))
+            try:
+                selection = await self._read(topic, lock, handout)
+            except READ_FAILURES as error:
+                queue.give_back(lock, list(lock.attempts))
+                handout.failure = error
+                return
+            if selection.found:
+                break
+            if selection.is_full:
+                handout.size_left = 0
+                return
+            await asyncio.sleep(0)
+        taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
+        is_alone = taken.attempts[0] > 1 and queue.is_suspect(taken.attempts[0] - 1)
+        if is_alone and queue.has_lost_worker(JobId(index, selection.found[0])):
+            taken = replace(taken, is_suspect=True)
+        handout.taken.append(taken)
+        handout.size_left -= handout.size_left if selection.is_full else selection.size
+        handout.count_left -= handout.count_left if is_alone else len(taken.offsets)
+
+    async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
+        """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
+        queue = self.queue
+        offsets = list(lock.attempts)
+        selection = await queue.context.reader.select(
+            topic, lock.partition, offsets, handout.size_left, needs_one=not handout.taken
+        )
+        if selection.malformed:
+            self._reject_malformed(lock, selection.malformed)
+        if len(selection.missing) > len(selection.malformed):
+            selection = await self._replace_missing(lock, selection)
+        if self.intake.isolation.is_in_doubt(lock.partition, selection):
+            await self.intake.isolation.check(lock, selection)
+        queue.topic()  # it may have been replaced while it was read
+        if selection.found == list(lock.attempts):
+            return selection
+        if not lock.attempts.keys() >= set(selection.found):
+            selection = Selection(0)
+        if len(selection.found) < len(lock.attempts):
+            queue.give_back(lock, lock.attempts.keys() - selection.found)
+        return selection
+
+    def _reject_malformed(self, lock: Lock, errors: dict[int, str]) -> None:
+        """Make dead letters of jobs whose messages no worker could decode."""
+        by_reason: dict[str, list[int]] = {}
+        for offset in sorted(errors.keys() & lock.attempts):
+            by_reason.setdefault(reason_for(errors[offset]), []).append(offset)
+        for reason, offsets in by_reason.items():
+            ack = Ack(self.queue.state.topic, lock.partition, offsets, Outcome.REJECT, lock.token, reason=reason)
+            acknowledge(self.queue, lock.worker, ack)
+            self.intake.admission.report_malformed(lock.partition, offsets[0], reason)
+
+    async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
+        """Drop the jobs whose messages are known to be deleted, and set the others aside until they can be read.
+
+        If one has a dead letter instead, select that job alone.
+        """
+        index = lock.partition
+        lost = list[int]()
+        kept = list[int]()
+        unexplained = list[int]()
+        for damaged in selection.damaged:
+            self.damage.note(index, damaged)
+        async for offset in in_turns([one for one in selection.missing if one not in selection.malformed], 1_000):
+            if (record := await self.dead_letters.stand_in(index, offset)) is not None:
+                selection = Selection(selection.size_max, selection.needs_one)
+                batch = encode([record])
+                selection.is_full = not selection.fits(len(batch))
+                if not selection.is_full:
+                    selection.add(batch, [offset])
+                break
+            if self.damage.around(index, offset) or self.dead_letters.lookup.is_lost(JobId(index, offset)):
+                kept.append(offset)
+            elif selection.is_deleted(offset):
+                lost.append(offset)
+            else:
+                kept.append(offset)
+                unexplained.append(offset)
+
+        if unexplained:
+            self.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
+        if kept := [offset for offset in kept if offset in lock.attempts]:
+            self.queue.give_back(lock, kept)
+            self.queue.set_aside(index, kept)
+            self.damage.report()
+            self.dead_letters.lookup.report()
+        if lost := [offset for offset in lost if offset in lock.attempts]:
+            self.queue.finish(index, lost)
+            self.intake.admission.report_lost(len(lost), f"in partition {index}, from offset {lost[0]} to {lost[-1]}")
+        return selection

@@ -1,0 +1,250 @@
+"""The changes to the state of a queue. A running queue and a queue that is being loaded apply the same ones.
+
+A change with a tag is stored as it is: as a MessagePack array that starts with its tag and the number of its queue. New
+fields go at the end, with a default, so that earlier releases can read the rows. For the others, see rows.py.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from msgspec import Struct
+
+from logmq.broker.queues.state.stretches import Stretch
+from logmq.broker.queues.state.values import (
+    Anchor,
+    Block,
+    Destination,
+    Ending,
+    Failure,
+    JobResult,
+    Lock,
+    Move,
+    Range,
+    SettingsCopy,
+)
+from logmq.wire.jobs import JobId
+
+
+class _Change(Struct, frozen=True, array_like=True, gc=False):
+    queue: int
+
+
+class Created(_Change, frozen=True, tag=1):
+    """A new queue."""
+
+    group: str
+    topic: str
+    topic_id: int
+    version: int
+    tokens: list[Range] = []
+    last_start_ms: int = 0
+
+
+class Deleted(_Change, frozen=True, tag=2):
+    """The end of a queue."""
+
+
+class Sought(_Change, frozen=True, tag=3):
+    """The cursor was set. Messages from there on are new jobs again."""
+
+    partition: int
+    offset: int
+    version: int
+    keeps_earlier: bool = False
+    """Whether unfinished jobs before the offset stay."""
+
+
+class Locked(_Change, frozen=True, tag=5):
+    """A worker took jobs, or changed their lock."""
+
+    lock: Lock
+
+
+class Requeued(_Change, frozen=True, tag=6):
+    """Jobs wait again."""
+
+    partition: int
+    jobs: bytes
+    """Packed `Columns`, with the time at which each is ready."""
+    is_delayed: bool
+    error: str | None = None
+    """Why their last attempt failed, if that is why they wait."""
+    is_crash: bool = False
+    """Whether that was an expired lock."""
+    snooze_reason: str = ""
+    """Why their worker has put them off, if it has said so."""
+    is_gated: bool = False
+    """Whether they wait at the gate. They are also marked as delayed then."""
+
+
+class Finished(_Change, frozen=True, tag=7):
+    """Jobs are done, cancelled or discarded. Those that have not been read yet come last."""
+
+    partition: int
+    offsets: list[int]
+    result: JobResult | None = None
+    records: list[JobResult] = []
+    """Those that have no value, which earlier releases could not decode. They may be about other jobs."""
+    outcome: str = ""
+    """How they have ended, as a record would say it. Empty if they are merely forgotten."""
+
+    @classmethod
+    def of(cls, queue: int, partition: int, offsets: list[int], ends: list[JobResult], outcome: str = "") -> Finished:
+        """The row with these results and records. One that has a value must be the only one."""
+        if ends and ends[0].value is not None:
+            return cls(queue, partition, offsets, ends[0], outcome=outcome)
+        return cls(queue, partition, offsets, None, ends, outcome)
+
+
+class Failed(_Change, frozen=True, tag=8):
+    """Jobs are not tried again. They wait to be moved to the dead-letter topic."""
+
+    partition: int
+    failures: dict[int, Failure]
+
+
+class Moving(_Change, frozen=True, tag=9):
+    """A batch of dead letters is about to be appended; None if it was given up."""
+
+    move: Move | None
+
+
+class Buried(_Change, frozen=True, tag=10):
+    """Jobs are in the dead-letter topic, which ends the move. With `is_revived`, they have been sent back since."""
+
+    partition: int
+    destination: Destination
+    jobs: bytes
+    """Packed `Columns`, with the offset of each dead letter."""
+    is_revived: bool = False
+    time_ms: int | None = None
+    """For revived jobs, when they became ready again; None in a snapshot, where other rows say where they are."""
+
+
+class Purged(_Change, frozen=True, tag=11):
+    """All waiting jobs before an offset were dropped. The log cannot tell the ready ones from the delayed ones."""
+
+    partition: int
+    end: int
+
+
+# -- changes that are stored as `Scanned` ------------------------------------------------------------------------------
+
+
+class Untagged(_Change, frozen=True):
+    """A change that has no kind of row of its own."""
+
+
+class PartitionNote(Untagged, frozen=True):
+    """A change to one partition that moves neither a job nor the cursor."""
+
+    partition: int
+
+
+class QueueNote(Untagged, frozen=True):
+    """A change that concerns the whole queue."""
+
+
+class MessagesRead(Untagged, frozen=True):
+    """Messages were read, up to `cursor`. The fields that are bytes are packed `Columns`."""
+
+    partition: int
+    cursor: int
+    gaps: list[Range] | None = None
+    anchors: list[Anchor] | None = None
+    """Each of these two replaces what the state has, unless it is None."""
+    ready: bytes = b""
+    delayed: bytes = b""
+    failed: dict[int, Failure] = {}
+    gated: list[int] = []
+    """Those of `delayed` that wait at the gate."""
+    priorities: bytes = b""
+    """They come before or with the jobs that they belong to."""
+    conditional: bytes = b""
+    deadlines: bytes = b""
+    dedup_ids: dict[bytes, int] = {}
+    dedup_jobs: list[JobId | None] = []
+    """In a queue with records, the job that had each of `dedup_ids` first."""
+
+
+class Searched(PartitionNote, frozen=True):
+    """Unread messages were searched for priorities. The stretches follow those that the state has."""
+
+    stretches: list[Stretch]
+
+
+class DeadlinesMoved(PartitionNote, frozen=True):
+    """Jobs expire at other times."""
+
+    deadlines: bytes
+    """Packed `Columns`."""
+
+
+class AttemptsEnded(PartitionNote, frozen=True):
+    """Attempts have ended without success. Other changes say what has become of their jobs."""
+
+    endings: list[Ending]
+
+
+class Cancelled(PartitionNote, frozen=True):
+    """Jobs were cancelled. Some may still be running."""
+
+    jobs: bytes
+    """Packed `Columns`, with the time until which each is remembered."""
+
+
+class DeadFactsKept(PartitionNote, frozen=True):
+    """In a snapshot: packed `Columns` for `PartitionState.dead_priorities` and `dead_conditional`."""
+
+    priorities: bytes = b""
+    conditional: bytes = b""
+
+
+class Paused(QueueNote, frozen=True):
+    """The queue was paused or resumed."""
+
+    is_paused: bool
+
+
+class SettingsCopied(QueueNote, frozen=True):
+    """The queue has a new copy of its group's settings."""
+
+    settings: SettingsCopy
+
+
+class RequestsAnswered(QueueNote, frozen=True):
+    """Requests to retry or cancel jobs were carried out."""
+
+    counts: dict[str, int]
+    """How many jobs each has changed, by its id."""
+
+
+class ResultsMoved(QueueNote, frozen=True):
+    """The results with these keys are in their topic now."""
+
+    keys: list[bytes]
+
+
+class Indexed(QueueNote, frozen=True):
+    """Messages were indexed. Each block replaces those of its log that do not end before it."""
+
+    blocks: list[Block]
+
+
+class ErrorsKept(QueueNote, frozen=True):
+    """In a snapshot: why the last attempts of some jobs failed."""
+
+    errors: list[tuple[JobId, str]]
+    crashes: list[JobId]
+    """Those of the jobs whose locks expired."""
+
+
+class SnoozesKept(QueueNote, frozen=True):
+    """In a snapshot: why some jobs were put off."""
+
+    reasons: list[tuple[JobId, str]]
+
+
+Tagged: TypeAlias = Sought | Locked | Requeued | Finished | Failed | Moving | Buried | Purged
+Change: TypeAlias = Tagged | Untagged

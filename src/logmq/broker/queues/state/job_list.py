@@ -1,0 +1,460 @@
+"""Jobs in the order of their offsets, at 18 bytes each.
+
+A list is a sequence of blocks. Each block has three parallel arrays with a few hundred jobs, so finding, inserting or
+removing a job is a binary search and a short move, and runs of jobs are added, removed and stored as whole slices.
+
+    offsets   i64   ascending
+    values    i64   a time, or the offset of a dead letter
+    attempts  u16
+
+Packed, some jobs are their three arrays one after the other, little-endian.
+"""
+
+from __future__ import annotations
+
+import struct
+import sys
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import heappop, heappush
+from itertools import count
+from operator import attrgetter
+from typing import TypeAlias
+
+NEVER = (1 << 63) - 1
+
+Entry: TypeAlias = tuple[int, int, int]
+"""A job's offset, value and attempts."""
+
+_BLOCK_COUNT = 512
+_PACKED_BLOCKS = 16
+_ENTRY_SIZE = 18
+
+
+class Columns:
+    """Some jobs with ascending offsets."""
+
+    __slots__ = ("attempts", "offsets", "top", "values", "wake")
+
+    def __init__(self, offsets: Iterable[int] = (), values: Iterable[int] = (), attempts: Iterable[int] = ()) -> None:
+        self.offsets = array("q", offsets)
+        self.values = array("q", values)
+        self.attempts = array("H", attempts)
+        self.wake = NEVER
+        self.top = -1
+        """In a list, these two are a lower and an upper bound on the values."""
+
+    @classmethod
+    def of(cls, entries: Iterable[Entry]) -> Columns:
+        """The jobs with these entries."""
+        return cls(*zip(*entries, strict=True))
+
+    def append(self, offset: int, value: int, attempts: int = 0) -> None:
+        """Add a job after the others."""
+        self.offsets.append(offset)
+        self.values.append(value)
+        self.attempts.append(attempts)
+
+    def append_run(self, offsets: Sequence[int], value: int) -> None:
+        """Add new jobs that have the same value."""
+        self.offsets.extend(offsets)
+        self.values.extend(array("q", (value,)) * len(offsets))
+        self.attempts.frombytes(bytes(2 * len(offsets)))
+
+    def at(self, indexes: Sequence[int]) -> Columns:
+        """Those of the jobs that have these indexes, in the same order."""
+        return Columns(*[_picked(column, indexes) for column in (self.offsets, self.values, self.attempts)])
+
+    def extend(self, other: Columns, start: int = 0, stop: int | None = None) -> Columns:
+        """Add a slice of other jobs after these, and return these."""
+        self.offsets += other.offsets[start:stop]
+        self.values += other.values[start:stop]
+        self.attempts += other.attempts[start:stop]
+        return self
+
+    def insert(self, index: int, other: Columns, start: int, stop: int) -> None:
+        """Insert a slice of other jobs."""
+        self.offsets[index:index] = other.offsets[start:stop]
+        self.values[index:index] = other.values[start:stop]
+        self.attempts[index:index] = other.attempts[start:stop]
+
+    def delete(self, start: int, stop: int) -> None:
+        """Remove a slice."""
+        del self.offsets[start:stop], self.values[start:stop], self.attempts[start:stop]
+
+    def entries(self) -> Iterator[Entry]:
+        """The jobs in order."""
+        return zip(self.offsets, self.values, self.attempts, strict=True)
+
+    def pack(self) -> bytes:
+        """The jobs as they are stored."""
+        columns = self if sys.byteorder == "little" else Columns().extend(self)._swapped()
+        return b"".join((columns.offsets, columns.values, columns.attempts))
+
+    @classmethod
+    def unpack(cls, data: bytes) -> Columns:
+        """The opposite of `pack`."""
+        size = 8 * (len(data) // _ENTRY_SIZE)
+        columns = cls(data[:size], data[size : 2 * size], data[2 * size :])  # an array takes bytes as its memory
+        return columns if sys.byteorder == "little" else columns._swapped()
+
+    def _swapped(self) -> Columns:
+        for column in (self.offsets, self.values, self.attempts):
+            column.byteswap()
+        return self
+
+
+def _picked(column: array[int], indexes: Sequence[int]) -> Iterable[int]:
+    if column == column[:1] * len(column):  # as are the times and attempts of jobs that have just been read
+        return column[:1] * len(indexes)
+    return [column[index] for index in indexes]
+
+
+def pack_run(offsets: Sequence[int], value: int) -> bytes:
+    """New jobs that have the same value, as they are stored."""
+    count = len(offsets)
+    return struct.pack(f"<{2 * count}q{2 * count}x", *offsets, *[value] * count)
+
+
+def packed_count(packed: bytes) -> int:
+    """How many jobs these are."""
+    return len(packed) // _ENTRY_SIZE
+
+
+def packed_offsets(packed: bytes) -> list[int]:
+    """The offsets of these jobs."""
+    return Columns.unpack(packed).offsets.tolist()
+
+
+class JobList:
+    """A map from offsets to a value and a number of attempts."""
+
+    __slots__ = ("_blocks", "_firsts", "_frozen", "count")
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._blocks: list[Columns] = []
+        """None of them is empty."""
+        self._firsts: list[int] = []
+        """For each block, an offset that is above those of the previous block and not above its own."""
+        self._frozen: dict[Columns, Columns] | None = None
+        """The blocks that `packed` has yet to return, each with itself or with a copy from before it was changed."""
+
+    def first_offset(self, start: int = 0) -> int:
+        """The lowest offset from `start` on; NEVER if there is none."""
+        if not self._blocks:
+            return NEVER
+        if start:
+            return next(iter(self.offsets_in(start, NEVER, 1)), NEVER)
+        return self._blocks[0].offsets[0]
+
+    def lowest_value(self) -> int:
+        """The lowest value; NEVER if there is none."""
+        lowest = NEVER
+        for block in sorted(self._blocks, key=attrgetter("wake")):
+            if block.wake >= lowest:
+                break
+            block.wake = min(block.values)
+            lowest = min(lowest, block.wake)
+        return lowest
+
+    def highest_value(self) -> int:
+        """The highest value; -1 if there is none."""
+        highest = -1
+        for block in sorted(self._blocks, key=attrgetter("top"), reverse=True):
+            if block.top <= highest:
+                break
+            block.top = max(block.values)
+            highest = max(highest, block.top)
+        return highest
+
+    def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
+        """The first offsets in `[start, end)`."""
+        offsets: list[int] = []
+        for number, first, stop in self._slices(start, end):
+            offsets += self._blocks[number].offsets[first : min(stop, first + count_max - len(offsets))]
+            if len(offsets) >= count_max:
+                break
+        return offsets
+
+    def offsets_before(self, end: int, count_max: int) -> list[int]:
+        """The last offsets before `end`, in descending order."""
+        offsets: list[int] = []
+        number = bisect_left(self._firsts, end)
+        while number and len(offsets) < count_max:
+            number -= 1
+            block = self._blocks[number].offsets
+            stop = bisect_left(block, end)
+            offsets += reversed(block[max(0, stop - count_max + len(offsets)) : stop])
+        return offsets
+
+    def values_in(self, start: int, end: int) -> dict[int, int]:
+        """The values of the jobs with offsets in `[start, end)`, by offset."""
+        values: dict[int, int] = {}
+        for number, first, stop in self._slices(start, end):
+            block = self._blocks[number]
+            values.update(zip(block.offsets[first:stop], block.values[first:stop], strict=True))
+        return values
+
+    def count_in(self, start: int, end: int) -> int:
+        """How many jobs have offsets in `[start, end)`."""
+        return sum([stop - first for _, first, stop in self._slices(start, end)])
+
+    def _slices(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
+        """The number of each block that may have offsets in `[start, end)`, and the indexes between which they lie."""
+        for number in range(max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end)):
+            offsets = self._blocks[number].offsets
+            first = bisect_left(offsets, start)
+            yield number, first, bisect_left(offsets, end, first)
+
+    def front(self, count_max: int) -> tuple[list[int], list[int]]:
+        """The offsets and attempts of the first jobs."""
+        offsets: list[int] = []
+        attempts: list[int] = []
+        for block in self._blocks:
+            missing = count_max - len(offsets)
+            if not missing:
+                break
+            offsets += block.offsets[:missing]
+            attempts += block.attempts[:missing]
+        return offsets, attempts
+
+    def entries(self, start: int = 0) -> Iterator[Entry]:
+        """The jobs from the offset `start` on. The list must not change meanwhile."""
+        for number in range(max(0, bisect_right(self._firsts, start) - 1), len(self._blocks)):
+            yield from (entry for entry in self._blocks[number].entries() if entry[0] >= start)
+
+    def get(self, offset: int) -> Entry | None:
+        """The job with this offset, if the list has it."""
+        number, index = self._find(offset)
+        if index < 0:
+            return None
+        return (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
+
+    def get_many(self, offsets: list[int]) -> Columns:
+        """Those of these jobs that the list has. The offsets must ascend."""
+        if self._has_as_run(offsets):
+            return self._range(offsets[0], offsets[-1] + 1)
+        return Columns.of(filter(None, map(self.get, offsets)))
+
+    def _has_as_run(self, offsets: list[int]) -> bool:
+        """Whether these are several jobs of the list with no other between them, which can be handled as slices."""
+        return len(offsets) > 1 and self.offsets_in(offsets[0], NEVER, len(offsets)) == offsets
+
+    def _range(self, start: int, end: int) -> Columns:
+        found = Columns()
+        for number, first, stop in self._slices(start, end):
+            found.extend(self._blocks[number], first, stop)
+        return found
+
+    def _find(self, offset: int) -> tuple[int, int]:
+        """The number of a job's block, and its index there; -1 as the index if the list does not have it."""
+        number = bisect_right(self._firsts, offset) - 1
+        if number < 0:
+            return 0, -1
+        offsets = self._blocks[number].offsets
+        index = bisect_left(offsets, offset)
+        return number, index if index < len(offsets) and offsets[index] == offset else -1
+
+    def packed(self) -> Iterator[bytes]:
+        """The jobs that it has now, in pieces. The list may change meanwhile, but only one such iterator is valid."""
+        if not self._blocks:
+            return iter(())
+        self._frozen = {block: block for block in self._blocks}
+        return _pieces(self._frozen)
+
+    def _changing(self, number: int) -> Columns:
+        """A block that is about to be changed."""
+        block = self._blocks[number]
+        if self._frozen and self._frozen.get(block) is block:
+            self._frozen[block] = Columns().extend(block)
+        return block
+
+    # -- adding ------------------------------------------------------------------------------------------------------
+
+    def add(self, jobs: Columns, start: int = 0, end: int = NEVER) -> None:
+        """Add jobs that the list does not have, or a slice of them.
+
+        It is fastest for runs that have none of its own jobs between them.
+        """
+        offsets = jobs.offsets
+        end = min(end, len(offsets))
+        while start < end:
+            number, index = self._place(offsets[start])
+            block = self._changing(number)
+            if index < len(block.offsets):
+                following = block.offsets[index]
+            else:
+                following = self._firsts[number + 1] if number + 1 < len(self._firsts) else NEVER
+            stop = bisect_left(offsets, following, start, min(end, start + _BLOCK_COUNT))
+            block.insert(index, jobs, start, stop)
+            self._added(number, jobs.values[start:stop].tolist())
+            start = stop
+
+    def put(self, offset: int, value: int, attempts: int) -> None:
+        """Add a job that the list does not have."""
+        number, index = self._place(offset)
+        block = self._changing(number)
+        block.offsets.insert(index, offset)
+        block.values.insert(index, value)
+        block.attempts.insert(index, attempts)
+        self._added(number, (value,))
+
+    def _place(self, offset: int) -> tuple[int, int]:
+        """The number of the block for a new job, and its index there."""
+        blocks = self._blocks
+        firsts = self._firsts
+        if not blocks or (offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT):
+            blocks.append(Columns())
+            firsts.append(offset)
+        elif offset < firsts[0]:
+            firsts[0] = offset
+        number = bisect_right(firsts, offset) - 1
+        return number, bisect_left(blocks[number].offsets, offset)
+
+    def _added(self, number: int, values: Sequence[int]) -> None:
+        """Called after a block has received these values."""
+        block = self._blocks[number]
+        self.count += len(values)
+        block.top = max(block.top, max(values))  # noqa: PLW3301 - unpacking them takes longer
+        self._lower(block, min(values))
+        if len(block.offsets) >= 2 * _BLOCK_COUNT:
+            second = Columns().extend(block, _BLOCK_COUNT)
+            second.top = block.top
+            block.delete(_BLOCK_COUNT, len(block.offsets))
+            self._blocks.insert(number + 1, second)
+            self._firsts.insert(number + 1, second.offsets[0])
+            self._lower(second, min(second.values))
+
+    def _lower(self, block: Columns, value: int) -> None:
+        block.wake = min(block.wake, value)
+
+    # -- removing ----------------------------------------------------------------------------------------------------
+
+    def remove(self, offsets: list[int]) -> list[int]:
+        """Remove jobs, and return the offsets of those that the list does not have."""
+        missing: list[int] = []
+        position = 0
+        total = len(offsets)
+        tries_runs = len(offsets) > 1
+        while position < total and self.count:
+            number, index = self._find(offsets[position])
+            length = 1
+            if index < 0:
+                missing.append(offsets[position])
+            else:
+                if tries_runs:
+                    run = self._blocks[number].offsets[index : index + total - position].tolist()
+                    tries_runs = run == offsets[position : position + len(run)]
+                    length = len(run) if tries_runs else 1
+                self._delete(number, index, index + length)
+            position += length
+        return missing + offsets[position:]
+
+    def pop(self, offsets: Iterable[int]) -> Columns:
+        """Remove and return those of these jobs that the list has. The offsets must ascend."""
+        offsets = list(offsets)
+        if self._has_as_run(offsets):
+            return self.pop_range(offsets[0], offsets[-1] + 1)
+        found = Columns.of(filter(None, map(self.get, offsets)))
+        self.remove(found.offsets.tolist())
+        return found
+
+    def pop_one(self, offset: int) -> Entry | None:
+        """Remove and return a job, if the list has it."""
+        number, index = self._find(offset)
+        if index < 0:
+            return None
+        entry = offset, self._blocks[number].values[index], self._blocks[number].attempts[index]
+        self._delete(number, index, index + 1)
+        return entry
+
+    def pop_range(self, start: int, end: int = NEVER) -> Columns:
+        """Remove and return the jobs with offsets in `[start, end)`."""
+        found = self._range(start, end)
+        self.remove_range(start, end)
+        return found
+
+    def remove_range(self, start: int, end: int = NEVER) -> None:
+        """Remove the jobs with offsets in `[start, end)`."""
+        low = max(0, bisect_right(self._firsts, start) - 1)
+        high = bisect_left(self._firsts, end)
+        if high - low > 2:  # the blocks between the first and the last go whole
+            for block in self._blocks[low + 1 : high - 1]:
+                self.count -= len(block.offsets)
+                block.wake = NEVER
+            del self._blocks[low + 1 : high - 1], self._firsts[low + 1 : high - 1]
+        for number, first, stop in reversed(list(self._slices(start, end))):
+            self._delete(number, first, stop)
+
+    def _delete(self, number: int, start: int, stop: int) -> None:
+        block = self._changing(number)
+        block.delete(start, stop)
+        self.count -= stop - start
+        if not block.offsets:
+            del self._blocks[number], self._firsts[number]
+
+
+def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
+    blocks = list(frozen)
+    for start in range(0, len(blocks), _PACKED_BLOCKS):
+        piece = Columns()
+        for block in blocks[start : start + _PACKED_BLOCKS]:
+            piece.extend(frozen.pop(block))
+        yield piece.pack()
+    frozen.clear()
+
+
+class DueList(JobList):
+    """A list whose values are due times. A heap of its blocks finds the due jobs without looking at the others."""
+
+    __slots__ = ("_heap", "_numbers")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._heap: list[tuple[int, int, Columns]] = []
+        """Blocks by their `wake`. An item whose time is not its block's `wake` any more is ignored."""
+        self._numbers = count()
+
+    def _lower(self, block: Columns, value: int) -> None:
+        if value < block.wake:
+            block.wake = value
+            heappush(self._heap, (value, next(self._numbers), block))
+
+    def wake_ms(self) -> int:
+        """A time that is not later than any due time; NEVER if the list is empty."""
+        if not self.count:
+            self._heap.clear()
+        return self._heap[0][0] if self._heap else NEVER
+
+    def lowest_value(self) -> int:
+        """The earliest due time; NEVER if the list is empty."""
+        while self.wake_ms() != NEVER:
+            time_ms, _, block = self._heap[0]
+            if time_ms == block.wake and block.offsets and time_ms == min(block.values):
+                return time_ms
+            self._pop_block()
+        return NEVER
+
+    def pop_due(self, now_ms: int) -> Columns:
+        """Remove and return due jobs, those of one block. Call it again while `wake_ms` has passed."""
+        due = Columns()
+        time_ms, _, block = self._heap[0]
+        if time_ms == block.wake and block.offsets:
+            indexes = [index for index, due_ms in enumerate(block.values) if due_ms <= now_ms]
+            if len(indexes) == len(block.offsets):
+                due.extend(block)
+            else:
+                for index in indexes:
+                    due.append(block.offsets[index], block.values[index], block.attempts[index])
+            self.remove(due.offsets.tolist())
+        self._pop_block()
+        return due
+
+    def _pop_block(self) -> None:
+        """Take the first item from the heap, and put its block back at its exact time."""
+        time_ms, _, block = heappop(self._heap)
+        if time_ms == block.wake and block.offsets:
+            block.wake = NEVER
+            self._lower(block, min(block.values))

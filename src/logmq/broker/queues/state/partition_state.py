@@ -1,0 +1,206 @@
+"""The unfinished jobs of a queue in one partition.
+
+In each partition a queue has a cursor. The messages from there on have not been read yet. Every message before it is
+finished, which takes no memory, or in a gap that is still unread, or in exactly one collection of `PartitionState`.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import TypeAlias
+
+from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
+from logmq.broker.queues.state.ranked_list import RankedList
+from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
+from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, Range
+from logmq.wire.jobs import JobState
+
+Jobs: TypeAlias = JobList | RankedList
+
+
+class PartitionState:
+    """The unfinished jobs of a queue in one partition."""
+
+    __slots__ = (
+        "anchors",
+        "blocked",
+        "cancellations",
+        "cancelled",
+        "conditional",
+        "cursor",
+        "dead",
+        "dead_conditional",
+        "dead_priorities",
+        "deadlines",
+        "delayed",
+        "failed",
+        "gaps",
+        "gated",
+        "priorities",
+        "ready",
+        "revived",
+        "running",
+        "stretches",
+        "unreadable",
+    )
+
+    def __init__(self) -> None:
+        self.cursor = 0
+        self.gaps: list[Range] = []
+        """The unread offsets before the cursor, in ascending order. They are damaged, or later jobs were urgent."""
+        self.stretches: list[Stretch] = []
+        """The unread messages that have been searched for priorities, in ascending order."""
+        self.anchors: list[Anchor] = []
+        """An early one, and the latest."""
+        self.ready: Jobs = JobList()
+        """With the time since which each has been ready."""
+        self.blocked = JobList()
+        """Ready, but behind another job with the same key."""
+        self.unreadable = JobList()
+        """Ready, but their messages are damaged, or behind an open transaction."""
+        self.cancelled = JobList()
+        """From the cursor on: messages that will not become jobs when they are read."""
+        self.cancellations = DueList()
+        """Jobs that were cancelled lately, with the time until which that is remembered. Some may still be running."""
+        self.delayed = DueList()
+        self.gated = JobList()
+        """Jobs that wait for other jobs (gate.py), with their due times. They are shown as delayed."""
+        self.running: dict[int, Lock] = {}
+        self.failed: dict[int, Failure] = {}
+        self.dead: defaultdict[Destination, JobList] = defaultdict(JobList)
+        self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
+        """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
+        messages that the topic no longer has."""
+        self.priorities = JobList()
+        self.dead_priorities = JobList()
+        """The priorities other than 0. The second list has those of the jobs in `dead`, and the first all others."""
+        self.conditional = JobList()
+        self.dead_conditional = JobList()
+        """Likewise, the jobs that are or have been gated. Those with parents have their times of arrival."""
+        self.deadlines = DueList()
+        """When jobs expire, unless they have started."""
+
+    @property
+    def due(self) -> tuple[Jobs, ...]:
+        """The lists of jobs that are shown as ready."""
+        return self.ready, self.blocked, self.unreadable
+
+    @property
+    def waiting(self) -> tuple[Jobs, ...]:
+        """The lists of jobs that wait for an attempt."""
+        return *self.due, self.delayed, self.gated
+
+    @property
+    def facts(self) -> tuple[JobList, ...]:
+        """The lists that say more about some jobs, other than those in `dead`."""
+        return self.priorities, self.conditional, self.deadlines
+
+    @property
+    def waiting_count(self) -> int:
+        """How many jobs wait for an attempt."""
+        return sum([jobs.count for jobs in self.waiting])
+
+    @property
+    def dead_count(self) -> int:
+        """How many jobs are dead, whether or not they have reached the dead-letter topic."""
+        return len(self.failed) + sum([jobs.count for jobs in self.dead.values()])
+
+    @property
+    def gaps_length(self) -> int:
+        """How many offsets the gaps have."""
+        return sum([end - start for start, end in self.gaps])
+
+    @property
+    def has_revived(self) -> bool:
+        """Whether any unfinished job was sent back from the dead letters."""
+        return any(jobs.count for jobs in self.revived.values())
+
+    def most_urgent(self) -> tuple[int, JobList]:
+        """The highest priority of the ready jobs, of which there must be some, and the jobs that have it."""
+        if isinstance(self.ready, JobList):
+            return (0, self.ready)
+        return self.ready.top()
+
+    def has_ready_before(self, priority: int, offset: int, count: int) -> bool:
+        """Whether at least `count` ready jobs would start before a job with this priority and offset."""
+        levels = {0: self.ready} if isinstance(self.ready, JobList) else self.ready.levels()
+        count -= sum([jobs.count for level, jobs in levels.items() if level > priority])
+        if count > 0 and priority in levels:
+            count -= len(levels[priority].offsets_in(0, offset, count))
+        return count <= 0
+
+    def state_of(self, offset: int) -> JobState | None:
+        """The state of a job; None if it is finished or has not been read."""
+        if offset in self.running:
+            return JobState.RUNNING
+        if any(jobs.get(offset) for jobs in self.due):
+            return JobState.READY
+        if self.delayed.get(offset) or self.gated.get(offset):
+            return JobState.DELAYED
+        if offset in self.failed or any(one.get(offset) for one in self.dead.values()):
+            return JobState.DEAD
+        return None
+
+    def is_unstarted(self, offset: int) -> bool:
+        """Whether a job waits for its first attempt."""
+        return any((entry := jobs.get(offset)) and not entry[2] for jobs in self.waiting)
+
+    def has_read(self, offset: int) -> bool:
+        """Whether the queue has read the message at this offset."""
+        return 0 <= offset < self.cursor and not any(start <= offset < end for start, end in self.gaps)
+
+    def gaps_without(self, start: int, end: int) -> list[Range]:
+        """What would be left of the gaps without `[start, end)`."""
+        parts = [(Range(one.start, min(one.end, start)), Range(max(one.start, end), one.end)) for one in self.gaps]
+        return [part for pair in parts for part in pair if part.start < part.end]
+
+    def update_stretches(self, new: Iterable[Stretch] = ()) -> None:
+        """Add stretches, and cut all of them down to the messages that are still unread."""
+        for stretch in new:
+            append_stretch(self.stretches, stretch)
+        self.stretches = stretches_within(self.stretches, [*self.gaps, (self.cursor, NEVER)])
+
+    def start_offset(self) -> int:
+        """The offset of the first message that the queue still needs, which a dead job does if its letter is lost."""
+        lists = [*self.waiting, *[jobs for destination, jobs in self.dead.items() if destination.is_lost]]
+        firsts = [jobs.first_offset() for jobs in lists] + [gap.start for gap in self.gaps[:1]]
+        return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
+
+    def take_out(self, offsets: list[int]) -> None:
+        """Remove jobs from whichever collection has them."""
+        if not self.running.keys().isdisjoint(offsets):
+            running = self.running
+            others = []
+            for offset in offsets:
+                if (lock := running.pop(offset, None)) is None:
+                    others.append(offset)
+                else:
+                    del lock.attempts[offset]
+            offsets = others
+        if offsets and (offsets := self.ready.remove(offsets)):
+            offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
+            for jobs in (self.delayed, self.gated, self.blocked, self.unreadable, *self.dead.values()):
+                offsets = jobs.remove(offsets)
+
+    def forget(self, offsets: list[int]) -> None:
+        """Remove jobs, and all that is known about them."""
+        self.take_out(offsets)
+        for copies in self.revived.values():
+            copies.remove(offsets)
+        if self.priorities.count or self.dead_priorities.count:
+            self.dead_priorities.remove(self.priorities.remove(offsets))
+        if self.conditional.count or self.dead_conditional.count:
+            self.dead_conditional.remove(self.conditional.remove(offsets))
+        if self.deadlines.count:
+            self.deadlines.remove(offsets)
+
+    def forget_waiting(self, start: int, end: int, facts: JobList) -> None:
+        """Remove the offsets in `[start, end)` from a list of facts about jobs, except for running and failed jobs."""
+        kept = facts.pop(sorted([*self.running, *self.failed]) if facts.count else ())
+        facts.remove_range(start, end)
+        facts.add(kept)
+
+    def locks(self) -> list[Lock]:
+        """The locks that hold jobs."""
+        return list(dict.fromkeys(self.running.values()))

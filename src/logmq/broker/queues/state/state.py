@@ -1,0 +1,395 @@
+"""The durable state of a queue, and the effect of each change on it. This module does no I/O and reads no clock.
+
+Some moves of jobs are not stored, because they follow from the time and from the messages: from `delayed` to `ready`,
+between `ready`, `blocked` and `unreadable`, and between a dead-letter topic and its `lost` counterpart.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, defaultdict
+from collections.abc import Container, Iterable
+
+from logmq.broker.queues.state.changes import (
+    AttemptsEnded,
+    Buried,
+    Cancelled,
+    Change,
+    Created,
+    DeadFactsKept,
+    DeadlinesMoved,
+    ErrorsKept,
+    Failed,
+    Finished,
+    Indexed,
+    Locked,
+    MessagesRead,
+    Moving,
+    PartitionNote,
+    Paused,
+    Purged,
+    QueueNote,
+    RequestsAnswered,
+    Requeued,
+    ResultsMoved,
+    Searched,
+    SettingsCopied,
+    SnoozesKept,
+    Sought,
+)
+from logmq.broker.queues.state.dedup_ids import DedupIds
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.ranked_list import RankedList
+from logmq.broker.queues.state.values import Anchor, Block, Ending, JobResult, Lock, Move, Range, SettingsCopy
+from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_REASONS_KEPT_MAX
+from logmq.wire.jobs import JobId
+
+_RESULTS_MAX = 100
+_TOKEN_RANGES_MAX = 32
+"""A queue starts a new range each time it is loaded."""
+
+
+class QueueState:
+    """The state of one queue."""
+
+    def __init__(self, created: Created) -> None:
+        self.number = created.queue
+        self.group = created.group
+        self.topic = created.topic
+        self.topic_id = created.topic_id
+        self.version = created.version
+        """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
+        self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
+        self.dedup_ids = DedupIds()
+        self.is_paused = False
+        self.last_start_ms = created.last_start_ms
+        """When it last handed out a job."""
+        self.has_priorities = False
+        """Whether any job has had one since the queue was loaded."""
+        self.move: Move | None = None
+        self.settings: SettingsCopy | None = None
+        self.tokens = list(created.tokens)
+        """The tokens of the locks that it has had lately. Any other receipt may be for a message that was lost."""
+        self.endings: OrderedDict[tuple[int, int], Ending] = OrderedDict()
+        """The attempts that failed last, by token and offset. They tell a repeated acknowledgement from a late one."""
+        self.results: dict[str, int] = {}
+        """How many jobs the last requests have retried or cancelled, by their ids."""
+        self.errors: dict[JobId, str] = {}
+        """Why the last attempt failed, for the jobs that failed most recently."""
+        self.crashes: set[JobId] = set()
+        """Those of them whose locks expired."""
+        self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
+        """Why they were put off, for the jobs that were snoozed most recently and have not started since."""
+        self.unmoved_results: dict[bytes, JobResult] = {}
+        """By key, oldest first."""
+        self.unmoved_size = 0
+        self.blocks: dict[int, list[Block]] = {}
+        """By log, in ascending order."""
+
+    def result_key(self, id: JobId) -> bytes:
+        """The key of a job's result. With another version, the same id may be another job, or one that runs again."""
+        return b"%d-%d@%d" % (*id, self.version)
+
+    def end_keys(self, id: JobId) -> tuple[bytes, bytes]:
+        """The key of a job's record if it ends with a result, and if it ends without one."""
+        key = self.result_key(id)
+        return key, key + b"!"
+
+    def unrecorded_starts(self, except_for: Container[JobId] = ()) -> dict[int, int]:
+        """For each partition, the first job that has no record in the results topic yet."""
+        starts = {index: jobs.start_offset() for index, jobs in self.partitions.items()}
+        for unmoved in self.unmoved_results.values():
+            if (end := unmoved.end) is None or end.reported_finish_ms is not None:
+                continue
+            index, offset = end.partition, end.offsets[0]
+            if offset < starts.get(index, 0) and JobId(index, offset) not in except_for:
+                starts[index] = offset
+        return starts
+
+    def cursor_of(self, index: int) -> int:
+        """The offset from which a partition has not been read."""
+        return self.partitions[index].cursor
+
+    def is_running(self, id: JobId, token: int) -> bool:
+        """Whether the lock with this token holds a job."""
+        lock = self.partitions[id.partition].running.get(id.offset)
+        return lock is not None and lock.token == token
+
+    def has_had_token(self, token: int) -> bool:
+        """Whether a lock of this queue is known to have had this token."""
+        return any(start <= token < end for start, end in self.tokens)
+
+    def locks(self) -> list[Lock]:
+        """The locks that hold jobs, in all partitions."""
+        return [lock for jobs in self.partitions.values() for lock in jobs.locks()]
+
+    def uses(self, topic: str) -> bool:
+        """Whether its jobs or any of its dead letters are in this topic."""
+        return topic == self.topic or any(one.topic == topic for jobs in self.partitions.values() for one in jobs.dead)
+
+    def is_moving(self, index: int, offset: int) -> bool:
+        """Whether a job is in the batch that is on its way to the dead-letter topic."""
+        return self.move is not None and self.move.partition == index and offset in self.move.offsets
+
+    def apply(self, change: Change) -> None:
+        """Make a change."""
+        match change:
+            case Locked():
+                lock = change.lock
+                jobs = self.partitions[lock.partition]
+                jobs.take_out(list(lock.attempts))
+                self._add_lock(jobs, lock)
+                if self.snooze_reasons:
+                    self._forget_snoozes(lock.partition, lock.attempts)
+            case Finished():
+                self._finish(self.partitions[change.partition], change)
+            case MessagesRead():
+                self._add_jobs(self.partitions[change.partition], change)
+            case Requeued():
+                self._requeue(self.partitions[change.partition], change)
+            case Failed():
+                self.partitions[change.partition].take_out(list(change.failures))
+                self.partitions[change.partition].failed.update(change.failures)
+            case Moving():
+                self.move = change.move
+            case Buried():
+                self._bury(self.partitions[change.partition], change)
+            case Purged():
+                self._purge(self.partitions[change.partition], change)
+            case Sought():
+                self._seek(self.partitions[change.partition], change)
+            case PartitionNote():
+                self._note_in_partition(self.partitions[change.partition], change)
+            case QueueNote():
+                self._note(change)
+
+    def _note_in_partition(self, jobs: PartitionState, change: PartitionNote) -> None:
+        match change:
+            case AttemptsEnded():
+                self._add_endings(change.endings)
+            case Cancelled():
+                _set_times(jobs.cancellations, change.jobs)
+            case DeadlinesMoved():
+                _set_times(jobs.deadlines, change.deadlines)
+            case Searched():
+                jobs.update_stretches(change.stretches)
+            case DeadFactsKept():
+                self._add_dead_facts(jobs, change)
+
+    def _note(self, change: QueueNote) -> None:
+        match change:
+            case Paused():
+                self.is_paused = change.is_paused
+            case SettingsCopied():
+                self.settings = change.settings
+            case RequestsAnswered():
+                self.results = dict(list((self.results | change.counts).items())[-_RESULTS_MAX:])
+            case ResultsMoved():
+                for key in change.keys:
+                    self._forget_result(key)
+            case Indexed():
+                for block in change.blocks:
+                    self._add_block(block)
+            case ErrorsKept():
+                for id, error in change.errors:
+                    self._note_error(id, error, is_crash=id in change.crashes)
+            case SnoozesKept():
+                for id, reason in change.reasons:
+                    self._note_snooze(id, reason)
+
+    def start_new(self, lock: Lock, cursor: int, anchors: list[Anchor]) -> None:
+        """Apply a `MessagesRead` that has only ready jobs and anchors, and the `Locked` of these jobs, in one step.
+
+        The partition must have no stretches and no cancellations.
+        """
+        jobs = self.partitions[lock.partition]
+        jobs.cursor = cursor
+        jobs.anchors = anchors
+        self._add_lock(jobs, lock)
+
+    def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
+        jobs.running.update(dict.fromkeys(lock.attempts, lock))
+        if self.tokens and self.tokens[-1].end == lock.token:
+            self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
+        elif not self.has_had_token(lock.token):
+            self.tokens = [*self.tokens[1 - _TOKEN_RANGES_MAX :], Range(lock.token, lock.token + 1)]
+        if lock.started_ms > self.last_start_ms:  # noqa: PLR1730 - max() takes longer
+            self.last_start_ms = lock.started_ms
+
+    def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
+        columns = Columns.unpack(change.jobs)
+        jobs.take_out(columns.offsets.tolist())
+        if change.is_gated:
+            jobs.gated.add(columns)
+        else:
+            (jobs.delayed if change.is_delayed else jobs.ready).add(columns)
+
+        if change.error is not None:
+            for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:
+                self._note_error(JobId(change.partition, offset), change.error, is_crash=change.is_crash)
+        if change.snooze_reason:
+            for offset in columns.offsets[-JOB_SNOOZE_REASONS_KEPT_MAX:]:
+                self._note_snooze(JobId(change.partition, offset), change.snooze_reason)
+
+    def _add_jobs(self, jobs: PartitionState, change: MessagesRead) -> None:
+        jobs.cursor = change.cursor
+        if change.gaps is not None:
+            jobs.gaps = change.gaps
+        jobs.anchors = change.anchors or jobs.anchors
+        if jobs.stretches:
+            jobs.update_stretches()
+        if change.priorities:
+            self._rank(jobs)
+            jobs.priorities.add(Columns.unpack(change.priorities))
+        if change.ready:
+            jobs.ready.add(Columns.unpack(change.ready))
+        if change.delayed:
+            jobs.delayed.add(Columns.unpack(change.delayed))
+        if change.gated or change.conditional or change.deadlines:
+            _add_conditions(jobs, change)
+        jobs.failed.update(change.failed)
+        if jobs.cancelled.count:
+            if change.ready or change.delayed or change.failed:
+                jobs.forget(jobs.cancelled.offsets_in(0, jobs.cursor))
+            jobs.cancelled.remove_range(0, jobs.cursor)
+        self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
+
+    def _add_dead_facts(self, jobs: PartitionState, change: DeadFactsKept) -> None:
+        if change.priorities:
+            self._rank(jobs)
+            jobs.dead_priorities.add(Columns.unpack(change.priorities))
+        jobs.dead_conditional.add(Columns.unpack(change.conditional))
+
+    def _add_endings(self, endings: list[Ending]) -> None:
+        for ending in endings:
+            self.endings[ending.token, ending.offset] = ending
+            if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
+                self.endings.popitem(last=False)
+
+    def _add_block(self, block: Block) -> None:
+        blocks = self.blocks.setdefault(block.log, [])
+        while blocks and (blocks[-1].generation != block.generation or blocks[-1].end > block.start):
+            blocks.pop()
+        blocks.append(block)
+
+    def _add_result(self, result: JobResult) -> None:
+        self._forget_result(result.key)
+        self.unmoved_results[result.key] = result
+        self.unmoved_size += result.size
+
+    def _forget_result(self, key: bytes) -> None:
+        if (result := self.unmoved_results.pop(key, None)) is not None:
+            self.unmoved_size -= result.size
+
+    def _rank(self, jobs: PartitionState) -> None:
+        """Keep the ready jobs of a partition by priority from now on."""
+        self.has_priorities = True
+        if isinstance(jobs.ready, JobList):
+            jobs.ready = RankedList(jobs.ready, jobs.priorities)
+
+    def _note_error(self, id: JobId, error: str, *, is_crash: bool) -> None:
+        self.errors.pop(id, None)
+        self.errors[id] = error
+        if is_crash:
+            self.crashes.add(id)
+        else:
+            self.crashes.discard(id)
+        if len(self.errors) > JOB_ERRORS_KEPT_MAX:
+            oldest = next(iter(self.errors))
+            del self.errors[oldest]
+            self.crashes.discard(oldest)
+
+    def _note_snooze(self, id: JobId, reason: str) -> None:
+        self.snooze_reasons[id] = reason
+        if len(self.snooze_reasons) > JOB_SNOOZE_REASONS_KEPT_MAX:
+            self.snooze_reasons.popitem(last=False)
+
+    def _forget_snoozes(self, index: int, offsets: Iterable[int]) -> None:
+        for offset in offsets:
+            self.snooze_reasons.pop(JobId(index, offset), None)
+
+    def _finish(self, jobs: PartitionState, change: Finished) -> None:
+        offsets = change.offsets
+        if self.snooze_reasons:
+            self._forget_snoozes(change.partition, offsets)
+        if change.result is not None:
+            self._add_result(change.result)
+        for record in change.records:
+            self._add_result(record)
+
+        jobs.forget(offsets)
+        if offsets and offsets[-1] >= jobs.cursor:
+            unread = Columns()
+            unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
+            jobs.cancelled.add(unread)
+
+    def _bury(self, jobs: PartitionState, change: Buried) -> None:
+        columns = Columns.unpack(change.jobs)
+        offsets = columns.offsets.tolist()
+        if not change.is_revived:
+            priorities = Columns.of(filter(None, map(jobs.priorities.get, offsets)))
+            conditional = jobs.conditional.pop(offsets)
+            jobs.forget(offsets)
+            jobs.dead_priorities.add(priorities)
+            jobs.dead_conditional.add(conditional)
+            jobs.dead[change.destination].add(columns)
+            self.move = None
+            return
+        jobs.revived[change.destination].add(columns)
+        if change.time_ms is not None:
+            for dead in jobs.dead.values():
+                dead.remove(offsets)
+            jobs.priorities.add(jobs.dead_priorities.pop(offsets))
+            ready = Columns()
+            ready.append_run(offsets, change.time_ms)
+            jobs.ready.add(ready)
+            if jobs.dead_conditional.count:
+                conditional = jobs.dead_conditional.pop(offsets)
+                jobs.conditional.add(conditional)
+                jobs.gated.add(jobs.ready.pop(conditional.offsets))
+
+    def _purge(self, jobs: PartitionState, change: Purged) -> None:
+        for waiting in jobs.waiting:
+            waiting.remove_range(0, change.end)
+        self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
+        jobs.gaps = jobs.gaps_without(0, change.end)
+        jobs.update_stretches()
+        for facts in (*jobs.revived.values(), *jobs.facts):
+            jobs.forget_waiting(0, change.end, facts)
+
+    def _seek(self, jobs: PartitionState, change: Sought) -> None:
+        start = change.offset if change.keeps_earlier else 0
+        jobs.take_out([offset for offset in jobs.running if offset >= start])
+        jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
+        for waiting in (*jobs.waiting, jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
+            waiting.remove_range(start)
+        for facts in jobs.facts:
+            jobs.forget_waiting(start, NEVER, facts)
+        for dead in (*jobs.dead.values(), jobs.dead_priorities, jobs.dead_conditional):
+            dead.remove_range(change.offset)
+        jobs.gaps = jobs.gaps_without(start, NEVER)
+        jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
+        if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
+            self.move = None
+        if change.offset < jobs.cursor:
+            self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
+            self.tokens = []
+            self.endings.clear()
+        self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}
+        self.crashes.intersection_update(self.errors)
+        self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset >= start])
+        jobs.cursor = change.offset
+        jobs.stretches = []
+        self.version = change.version
+
+
+def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:
+    jobs.gated.add(jobs.delayed.pop(change.gated))
+    jobs.conditional.add(Columns.unpack(change.conditional))
+    _set_times(jobs.deadlines, change.deadlines)
+
+
+def _set_times(times: DueList, packed: bytes) -> None:
+    columns = Columns.unpack(packed)
+    times.remove(columns.offsets.tolist())
+    times.add(columns)

@@ -1,0 +1,57 @@
+"""Joins the two states of a queue whose unreadable rows have come back.
+
+While rows are unreadable, a single broker's queues continue from an earlier state. Once the rows are back, there are
+two states, and each knows of finished jobs that the other does not. The one that has read further continues, without
+the jobs that the other has finished. Whatever else the other knew is given up, which can only repeat a job.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from logmq.broker.queues.state.changes import Finished
+from logmq.broker.queues.state.state import QueueState
+from logmq.turns import in_turns
+
+_TURN_JOB_COUNT = 1000
+
+
+async def merge_states(restored: dict[int, QueueState], current: dict[int, QueueState]) -> dict[int, QueueState]:
+    """The `current` queues, with what the `restored` ones know. Both are by number, and are changed."""
+    by_identity = {_identity(state): state for state in restored.values()}
+    merged = {}
+    for number, state in current.items():
+        other = by_identity.get(_identity(state))
+        merged[number] = state if other is None else await _merge(other, state)
+    return merged
+
+
+def _identity(state: QueueState) -> tuple[str, str, int, int]:
+    """It differs if the queue was created again in the meantime, or if its offsets were moved."""
+    return state.group, state.topic, state.topic_id, state.version
+
+
+async def _merge(restored: QueueState, current: QueueState) -> QueueState:
+    cursors = {index: jobs.cursor for index, jobs in restored.partitions.items()}
+    if any(jobs.cursor > cursors.get(index, -1) for index, jobs in current.partitions.items()):
+        await _drop_finished(current, restored)
+        return current
+
+    await _drop_finished(restored, current)
+    restored.number = current.number
+    restored.is_paused = current.is_paused
+    restored.settings = current.settings or restored.settings
+    return restored
+
+
+async def _drop_finished(state: QueueState, other: QueueState) -> None:
+    """Remove the jobs from `state` that `other` has finished."""
+    for index in state.partitions.keys() & other.partitions.keys():
+        jobs, others = state.partitions[index], other.partitions[index]
+        waiting = (offset for one in jobs.waiting for offset, _, _ in one.entries())
+        finished = [
+            offset
+            async for offset in in_turns(chain(jobs.running, waiting), _TURN_JOB_COUNT)
+            if others.has_read(offset) and others.state_of(offset) is None
+        ]
+        state.apply(Finished(state.number, index, sorted(finished)))

@@ -1,0 +1,133 @@
+"""The rows that rebuild the state of a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import chain
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.state.changes import (
+    Buried,
+    Cancelled,
+    Created,
+    DeadFactsKept,
+    ErrorsKept,
+    Finished,
+    Indexed,
+    Locked,
+    MessagesRead,
+    Moving,
+    Paused,
+    SettingsCopied,
+    SnoozesKept,
+    Tagged,
+    Untagged,
+)
+from logmq.broker.queues.state.dedup_ids import unpacked
+from logmq.broker.queues.state.job_list import packed_offsets
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing.rows import Scanned, row_of
+from logmq.wire.jobs import JobId
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+_ITEMS_PER_ROW = 5_000
+_ERRORS_PER_ROW = 50
+_SNOOZE_REASONS_PER_ROW = 250
+_BLOCKS_PER_ROW = 500
+
+
+def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
+    """The rows that rebuild the state as it is now. It may change while they are being iterated."""
+    number = state.number
+    tokens = list(state.tokens)
+    first = Created(number, state.group, state.topic, state.topic_id, state.version, tokens, state.last_start_ms)
+    partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
+    rest = _rows_of_queue(state)
+    results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]
+    return chain([first], *partitions, rest, results, [Moving(number, state.move)])
+
+
+def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
+    """The part of a snapshot that belongs to no partition."""
+    number = state.number
+    errors = [one for one in state.errors.items() if _is_unfinished(state, one[0])]
+    snoozed = list(state.snooze_reasons.items())
+    blocks = list(chain.from_iterable(state.blocks.values()))
+
+    settings: list[Untagged] = [] if state.settings is None else [SettingsCopied(number, state.settings)]
+    if state.is_paused:
+        settings.append(Paused(number, is_paused=True))
+
+    details: list[Untagged] = []
+    for start in range(0, len(errors), _ERRORS_PER_ROW):
+        some = errors[start : start + _ERRORS_PER_ROW]
+        details.append(ErrorsKept(number, some, [id for id, _ in some if id in state.crashes]))
+    for start in range(0, len(snoozed), _SNOOZE_REASONS_PER_ROW):
+        details.append(SnoozesKept(number, snoozed[start : start + _SNOOZE_REASONS_PER_ROW]))
+    for start in range(0, len(blocks), _BLOCKS_PER_ROW):
+        details.append(Indexed(number, blocks[start : start + _BLOCKS_PER_ROW]))
+
+    has_outcomes = state.endings or state.results
+    if not (state.dedup_ids or settings or has_outcomes or details):
+        return iter(())
+    cursor = state.cursor_of(0)
+    pieces = chain.from_iterable(map(_in_pieces, state.dedup_ids.copies()))
+    ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
+    outcomes = Scanned(number, 0, cursor, endings=list(state.endings.values()), results=state.results)  # two in one
+    return chain(_rows(cursor, ids, settings), [outcomes] if has_outcomes else [], _rows(cursor, details))
+
+
+def _is_unfinished(state: QueueState, id: JobId) -> bool:
+    return id.partition in state.partitions and state.partitions[id.partition].state_of(id.offset) is not None
+
+
+def _rows(cursor: int, *changes: Iterable[Untagged]) -> Iterator[Scanned]:
+    """The rows have this cursor, wherever the queue is by the time they are made."""
+    return (row_of(change, lambda _: cursor) for change in chain(*changes))
+
+
+def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterator[Tagged | Scanned]:
+    """The part of a snapshot for one partition. It copies now only what is quick to copy."""
+    cursor = jobs.cursor
+    locks = jobs.locks()
+    failed = _in_pieces(jobs.failed)
+    attempts = [lock.attempts.copy() for lock in locks]
+    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, stretches=list(jobs.stretches))
+    buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
+    buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
+    ready = chain(jobs.unreadable.packed(), jobs.blocked.packed(), jobs.ready.packed())
+    read = partial(MessagesRead, number, index, cursor)
+    lists = _rows(
+        cursor,
+        (read(priorities=piece) for piece in jobs.priorities.packed()),
+        (DeadFactsKept(number, index, priorities=piece) for piece in jobs.dead_priorities.packed()),
+        (read(failed=piece) for piece in failed),
+        (read(ready=piece) for piece in ready),
+        (read(delayed=piece) for piece in jobs.delayed.packed()),
+        (read(delayed=piece, gated=packed_offsets(piece)) for piece in jobs.gated.packed()),
+        (read(conditional=piece) for piece in jobs.conditional.packed()),
+        (DeadFactsKept(number, index, conditional=piece) for piece in jobs.dead_conditional.packed()),
+        (read(deadlines=piece) for piece in jobs.deadlines.packed()),
+        (Cancelled(number, index, piece) for piece in jobs.cancellations.packed()),
+    )
+    return chain(
+        (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),
+        (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True)),
+        [position],
+        lists,
+        (Finished(number, index, packed_offsets(piece)) for piece in jobs.cancelled.packed()),
+    )
+
+
+def _in_pieces(items: dict[K, V]) -> Iterator[dict[K, V]]:
+    """The items that a dictionary has now."""
+    keys = list(items)
+    values = list(items.values())
+    starts = range(0, len(keys), _ITEMS_PER_ROW)
+    return (dict(zip(keys[at : at + _ITEMS_PER_ROW], values[at : at + _ITEMS_PER_ROW], strict=True)) for at in starts)

@@ -1,0 +1,423 @@
+"""The log of the queues in one partition of `__share_group_state`.
+
+Unlike a `Table`, queues change their memory first and are stored afterwards, since two workers must never get the same
+job while a write is in progress. The log is therefore always a prefix of what has happened, and any prefix is a correct
+state: it lacks only acknowledgements that were not confirmed, and jobs that will be read from their topic again.
+
+    SnapshotStart | Created, changes ... | SnapshotEnd | change | change | Created | change ...
+
+A snapshot is written while the queues keep changing. Each queue is in it as it was when its turn came, and its later
+changes follow the end. After a failed write, the log continues with a snapshot. After damage, the rows up to the next
+snapshot are ignored.
+
+Unreadable rows may come back. Until they do, or the operator gives them up, snapshots are provisional: the rows before
+them are kept, and a later load merges the two states (merging.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+
+from logmq.broker.queues.state.changes import Change, Created, Deleted, Locked, Tagged, Untagged
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Anchor, Lock
+from logmq.broker.queues.storing.merging import merge_states
+from logmq.broker.queues.storing.rows import Scanned, changes_in, row_of
+from logmq.broker.queues.storing.snapshots import snapshot_of
+from logmq.broker.queues.storing.unstored_ends import UnstoredEnds
+from logmq.broker.tables.table import read_rows
+from logmq.errors import Damaged, LogMQError, Unavailable
+from logmq.limits import KIB, MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRITE_DELAY_S
+from logmq.log_relay import logger
+from logmq.model import TopicPartition
+from logmq.problems import ProblemKind
+from logmq.records import frames
+from logmq.storage.calls import all_stored, wait_for_capacity
+from logmq.storage.engine import Append, Appending, LogStore
+from logmq.storage.waiters import set_outcome
+from logmq.wire.jobs import JobId
+
+_log = logger(__name__)
+
+
+class SnapshotStart(msgspec.Struct, array_like=True, tag=20):
+    """The rows up to `SnapshotEnd` replace everything before, unless it is provisional."""
+
+    is_provisional: bool = False
+
+
+class SnapshotEnd(msgspec.Struct, array_like=True, tag=21):
+    """The snapshot is complete."""
+
+
+Row = Created | Deleted | Tagged | Scanned | SnapshotStart | SnapshotEnd
+
+_encode = msgspec.msgpack.Encoder().encode
+decode_row = msgspec.msgpack.Decoder(Row).decode
+
+Stored = Callable[[LogMQError | None], None]
+"""Called when changes are durable, or with the reason why they may not be."""
+
+QUEUE_SHARING_DELAY_S = 0.005
+"""How long an acknowledgement that no caller and no job waits for may wait for a commit that it can share."""
+_CLOSED = "this broker no longer coordinates the group"
+_APPEND_SIZE = 2 * MIB
+_ROW_WEIGHT = 64
+"""Loading a row takes as long as loading this many bytes of rows."""
+_TURN_WEIGHT = 128 * KIB
+"""What is loaded or encoded before other clients get their turn."""
+_SNAPSHOT_FACTOR = 6
+"""Changes take much longer to load than a snapshot of the same size, so the next one is due at a fraction of it."""
+
+
+class StateLog:
+    """Stores the changes of the queues of one partition, and loads them again. Not thread-safe."""
+
+    def __init__(self, store: LogStore, partition: TopicPartition) -> None:
+        """`store` must be this broker's own."""
+        self.queues: dict[int, QueueState] = {}
+        """By their numbers."""
+        self.damage: Damaged | None = None
+        """Set if the state that was loaded is older than what had been stored."""
+        self.gap: Damaged | None = None
+        """The last unreadable range that has not been given up, even if a provisional snapshot follows it."""
+        self._store = store
+        self._partition = partition
+        self._loop = asyncio.get_running_loop()
+        self._pending: list[bytes] = []
+        self._waiting: list[Stored] = []
+        """Callers that wait for the pending rows, or for the write in progress."""
+        self._writing: list[Stored] | None = None
+        """Those whose rows are being written; None while nothing is."""
+        self._pending_ends = UnstoredEnds()
+        self._writing_ends = UnstoredEnds()
+        self._is_write_due = False
+        """Whether a write has to start as soon as possible."""
+        self._joins_commit = False
+        self._writer: asyncio.Task[None] | None = None
+        """For a write that has to wait for more than its commit."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._sharing_timer: asyncio.TimerHandle | None = None
+        self._weight = 0
+        """The size of the rows since the last snapshot, with `_ROW_WEIGHT` for each."""
+        self._snapshot_size = 0
+        self._needs_snapshot = False
+        self._unsaved: set[int] = set()
+        """The queues that the snapshot in progress has not reached. It will include their changes."""
+        self._last_number = 0
+        self._is_failing = False
+        self.is_closed = False
+
+    async def load(self) -> None:
+        """Rebuild the queues from the log. Raises: Unavailable."""
+        target: dict[int, QueueState] | None = self.queues
+        restored: dict[int, QueueState] | None = None  # the state from before a provisional snapshot
+        is_provisional = False
+        turn_weight = 0
+        async for data in read_rows(self._store, self._partition):
+            if isinstance(data, Damaged):
+                self.damage = self.gap = data
+                target = None
+                continue
+            self._weight += len(data) + _ROW_WEIGHT
+            if (turn_weight := turn_weight + len(data) + _ROW_WEIGHT) >= _TURN_WEIGHT:
+                turn_weight = 0
+                await asyncio.sleep(0)
+            row = decode_row(data)
+            if isinstance(row, SnapshotStart):
+                target, is_provisional = {}, row.is_provisional
+                self._weight = 0
+            elif target is None:
+                continue
+            elif isinstance(row, SnapshotEnd):
+                if not is_provisional:
+                    self.gap = restored = None
+                elif self.gap is None and restored is None:
+                    restored = self.queues
+                self.queues, self.damage, self._snapshot_size, self._weight = target, None, self._weight, 0
+            else:
+                _replay(target, row)
+        self._needs_snapshot = target is not self.queues
+
+        if restored is not None:
+            self.queues = await merge_states(restored, self.queues)
+            self._needs_snapshot = True
+            _log.info("rows of the queues' state are back", extra={"partition": str(self._partition)})
+
+    def accept_loss(self) -> None:
+        """Give the unreadable rows up, with a snapshot that is stored soon."""
+        self.gap = None
+        self.rewrite()
+
+    def close(self) -> None:
+        """Store nothing more."""
+        self.is_closed = True
+        for task in (self._writer, self._timer, self._sharing_timer):
+            if task is not None:
+                task.cancel()
+        waiting = [*(self._writing or ()), *self._waiting]
+        self._writing = []
+        self._waiting = []
+        for stored in waiting:
+            stored(_not_stored(_CLOSED))
+
+    # -- changing ------------------------------------------------------------------------------------------------------
+
+    def next_number(self) -> int:
+        """The number for a new queue. None is used twice, as a deleted queue may still make a change."""
+        self._last_number = (self._last_number or max(self.queues, default=0)) + 1
+        return self._last_number
+
+    def change(self, change: Created | Deleted | Change) -> None:
+        """Apply a change now, and store it soon."""
+        if isinstance(change, (Created, Deleted)):
+            data = _encode(change)
+            _apply(self.queues, change)
+        else:
+            state = self.queues.get(change.queue)
+            row = _row_in(state, change) if isinstance(change, Untagged) else change
+            data = _encode(row)
+            if state is not None:
+                if not isinstance(row, Locked):
+                    self._pending_ends.note(state, row)
+                state.apply(change)
+
+        self._weight += len(data) + _ROW_WEIGHT
+        if not self._needs_snapshot and change.queue not in self._unsaved:
+            self._pending.append(data)
+        if self._timer is None:
+            self._write_soon()
+
+    def start_new(self, queue: int, lock: Lock, cursor: int, ready: bytes, anchors: list[Anchor]) -> None:
+        """As `change`, for the two changes of `QueueState.start_new`."""
+        rows = [_encode(Scanned(queue, lock.partition, cursor, ready, anchors=anchors)), _encode(Locked(queue, lock))]
+        self.queues[queue].start_new(lock, cursor, anchors)
+        self._weight += len(rows[0]) + len(rows[1]) + 2 * _ROW_WEIGHT
+        if not self._needs_snapshot and queue not in self._unsaved:
+            self._pending += rows
+        if self._timer is None:
+            self._write_soon()
+
+    def rewrite(self) -> None:
+        """Store a snapshot soon, because the state has been changed in a way for which there is no row."""
+        self._needs_snapshot = True
+        self._pending = []
+        self._write_soon()
+
+    def _write_soon(self) -> None:
+        if self._timer is None and not self.is_closed:
+            self._timer = self._loop.call_later(QUEUE_WRITE_DELAY_S, self._write_late)
+
+    async def flush(self) -> None:
+        """Wait until all changes so far are stored. Durability: as an append.
+
+        Raises: Unavailable: they are in force, but may be undone by a restart.
+        """
+        future: asyncio.Future[None] = self._loop.create_future()
+        self.when_stored(partial(set_outcome, future, None))
+        await future
+
+    async def flush_end(self, queue: int, id: JobId) -> None:
+        """As `flush`, but only for the changes that have ended a job of the queue with this number."""
+        is_writing_slowly = self._writer is not None and not self._writer.done()
+        if self.is_closed or self._needs_snapshot or is_writing_slowly or self._pending_ends.includes(queue, id):
+            await self.flush()
+        elif self._writing is not None and self._writing_ends.includes(queue, id):
+            future: asyncio.Future[None] = self._loop.create_future()
+            self._writing.append(partial(set_outcome, future, None))
+            await future
+
+    def when_stored(self, stored: Stored, *, may_wait: bool = False) -> None:
+        """As `flush`, with a callback. With `may_wait`, it waits a moment for a commit that is made anyway."""
+        if self.is_closed:
+            stored(_not_stored(_CLOSED))
+            return
+        if not (self._pending or self._needs_snapshot):
+            if self._writing is None:
+                stored(None)
+            else:
+                self._writing.append(stored)
+            return
+
+        self._waiting.append(stored)
+        if not may_wait:
+            self._request_write()
+            return
+        if not self._joins_commit:
+            self._joins_commit = True
+            self._store.before_next_commit(self._join_commit)
+        if self._sharing_timer is None:
+            self._sharing_timer = self._loop.call_later(QUEUE_SHARING_DELAY_S, self._stop_sharing)
+
+    def _join_commit(self) -> None:
+        self._joins_commit = False
+        if self._waiting:
+            self._write(at_once=False)
+
+    def _stop_sharing(self) -> None:
+        self._sharing_timer = None
+        if self._waiting:
+            self._request_write()
+
+    def _write_late(self) -> None:
+        self._timer = None
+        self._request_write()
+
+    def _request_write(self) -> None:
+        """Write with the earliest commit that can follow the write in progress. Changes until then are included."""
+        if not self._is_write_due:
+            self._is_write_due = True
+            if self._writing is None:
+                self._store.request_commit(self._write_if_due)
+
+    def _write_if_due(self) -> None:
+        if self._is_write_due:
+            self._write(at_once=True)
+
+    def _write(self, *, at_once: bool) -> None:
+        """Store the pending rows. There is one write at a time, so that a failed one leaves no gap in the log."""
+        if self._writing is not None:
+            self._is_write_due = True
+            return
+        rows = self._pending
+        self._writing = self._waiting
+        self._pending = []
+        self._waiting = []
+        self._writing_ends = self._pending_ends
+        self._pending_ends = UnstoredEnds()
+        self._is_write_due = False
+
+        is_long = self._weight > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
+        if self._needs_snapshot or (is_long and self.gap is None):
+            self._needs_snapshot = True  # so that no row is kept until the snapshot has begun
+            self._writer = self._loop.create_task(self._write_slowly(None))
+        elif not rows:
+            self._end_write(None)
+        elif self._store.backpressure() is not None:
+            self._writer = self._loop.create_task(self._write_slowly(rows))
+        else:
+            self._start_append(rows, at_once=at_once).add_done_callback(self._appended)
+
+    def _appended(self, appending: Appending) -> None:
+        (result,) = appending.result()
+        self._end_write(result if isinstance(result, LogMQError) else None)
+
+    async def _write_slowly(self, rows: list[bytes] | None) -> None:
+        """Write rows once the store has capacity; or with None, a snapshot."""
+        try:
+            await (self._write_snapshot() if rows is None else self._append(rows))
+        except LogMQError as error:
+            self._end_write(error)
+        else:
+            self._end_write(None)
+
+    def _end_write(self, error: LogMQError | None) -> None:
+        if self.is_closed:
+            return
+        waiting = self._writing or ()
+        if error is None:
+            self._is_failing = False
+            self._allow_write()
+        else:
+            self._recover(error)
+        for stored in waiting:
+            stored(None if error is None else _not_stored(str(error)))
+
+    def _recover(self, error: LogMQError) -> None:
+        """Continue with a snapshot, after a pause."""
+        self._needs_snapshot = True
+        self._pending = []
+        self._writing = []
+        self._is_write_due = True
+        self._loop.call_later(QUEUE_RETRY_S, self._allow_write)
+        if not self._is_failing:
+            self._is_failing = True
+            _log.warning("cannot store the state of queues; retrying", extra={"reason": str(error)})
+        self._store.metrics.problems.report(
+            ProblemKind.MAINTENANCE,
+            f"cannot store the state of queues: {error}",
+            str(self._partition),
+            tolerated=2,
+            lasts=lambda: self._is_failing and not self.is_closed,
+        )
+
+    def _allow_write(self) -> None:
+        if not self.is_closed:
+            self._writing = None
+            if self._is_write_due:
+                self._store.request_commit(self._write_if_due)
+
+    async def _write_snapshot(self) -> None:
+        self._needs_snapshot = False
+        self._weight = 0
+        self._snapshot_size = 0
+        self._unsaved = set(self.queues)
+        starts = []
+        piece = []
+        size = 0
+        turn_weight = 0
+        for row in self._snapshot():
+            piece.append(_encode(row))
+            weight = len(piece[-1]) + _ROW_WEIGHT
+            size = size + weight
+            turn_weight = turn_weight + weight
+            self._snapshot_size = self._snapshot_size + weight
+            if size >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
+                starts.append(await self._append(piece))
+                piece = []
+                size = 0
+            elif turn_weight >= _TURN_WEIGHT:
+                turn_weight = 0
+                await asyncio.sleep(0)
+        if self.gap is None:
+            with suppress(LogMQError):  # the log keeps its length until the next snapshot
+                await self._store.trim(self._partition, starts[0])
+
+    def _snapshot(self) -> Iterator[Row]:
+        yield SnapshotStart(is_provisional=self.gap is not None)
+        for number in sorted(self._unsaved):
+            self._unsaved.remove(number)
+            if number in self.queues:
+                yield from snapshot_of(self.queues[number])
+        yield SnapshotEnd()
+
+    async def _append(self, rows: list[bytes]) -> int:
+        """Store rows, and return the offset of the first."""
+        if self._store.backpressure() is not None:
+            await wait_for_capacity(self._store)
+        return all_stored(await self._start_append(rows, at_once=True))[0].first_offset
+
+    def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
+        data, starts = frames.encode(rows)
+        return self._store.append([Append(self._partition, data, starts, starts, len(data))], at_once=at_once)
+
+
+def _replay(queues: dict[int, QueueState], row: Created | Deleted | Tagged | Scanned) -> None:
+    if isinstance(row, Scanned):
+        for change in changes_in(row):
+            _apply(queues, change)
+    else:
+        _apply(queues, row)
+
+
+def _apply(queues: dict[int, QueueState], row: Created | Deleted | Change) -> None:
+    if isinstance(row, Created):
+        queues[row.queue] = QueueState(row)
+    elif isinstance(row, Deleted):
+        queues.pop(row.queue, None)
+    elif (queue := queues.get(row.queue)) is not None:
+        queue.apply(row)
+
+
+def _row_in(state: QueueState | None, change: Untagged) -> Scanned:
+    """A queue that has been deleted has no cursors. Its rows are ignored when they are loaded."""
+    return row_of(change, (lambda _: 0) if state is None else state.cursor_of)
+
+
+def _not_stored(reason: str) -> Unavailable:
+    return Unavailable(f"the change to the queue could not be stored, so a restart may undo it: {reason}")

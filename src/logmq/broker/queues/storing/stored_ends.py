@@ -1,0 +1,192 @@
+"""How the result and the record of a job are stored in its queue's results topic.
+
+    key                 value         header `logmq-record`
+    0-17@<version>      the result    the `JobRecord` as JSON; none if the queue keeps no records
+    0-17@<version>!     empty         that of a job which has ended without a result
+    0-17@<version>!run  empty         that of a Celery task as its worker has reported it, which replaces `acknowledged`
+    0-17@<version>#…    empty         that of an attempt which has failed, with the token of its lock
+
+Earlier releases look only for keys of the first kind. The topic also has the tables of job_index.py.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from logmq.broker.queues.state.values import JobKeys, JobResult
+from logmq.errors import InvalidJobHeader
+from logmq.records.job_headers import read_job_headers
+from logmq.records.records import BatchRecord
+from logmq.wire.job_records import JobRecord, RecordOutcome, identity_of, is_from_celery
+from logmq.wire.jobs import JobId
+
+HEADER = "logmq-record"
+REPORTED = b"!run"
+_KEY = re.compile(rb"([0-9]{1,9})-([0-9]{1,18})@([0-9]{1,18})([!#].*)?")
+
+_encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder(JobRecord).decode
+
+
+class Enqueued(msgspec.Struct, frozen=True, gc=False):
+    """What a record takes from the message of its job."""
+
+    task: str | None = None
+    uuid: str | None = None
+    time_ms: int | None = None
+    due_ms: int | None = None
+    is_celery: bool = False
+
+    @classmethod
+    def of(cls, message: BatchRecord | None) -> Enqueued:
+        """It is empty if the message has been deleted."""
+        task, uuid = identity_of(message)
+        if message is None or message.timestamp_ms < 0:  # as in a plain topic
+            return cls(task, uuid)
+        due_ms = None
+        is_celery = False
+        if message.headers:
+            is_celery = is_from_celery(message)
+            with suppress(InvalidJobHeader):
+                due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
+        return cls(task, uuid, message.timestamp_ms, max(message.timestamp_ms, due_ms or 0), is_celery)
+
+
+_UNKNOWN = Enqueued()
+
+Messages = Mapping[JobId, Enqueued]
+
+
+class StoredEnd(msgspec.Struct, gc=False):
+    """One message of a results topic."""
+
+    key: bytes
+    id: JobId
+    time_ms: int
+    result: bytes | None
+    record: JobRecord | None
+    waited_ms: int | None = None
+    """For a first attempt, from when the job was due until a worker took it. This is not stored."""
+
+    @property
+    def version(self) -> int:
+        """That of the queue when the job ended."""
+        match = _KEY.fullmatch(self.key)
+        assert match is not None
+        return int(match[3])
+
+    @property
+    def outcome(self) -> RecordOutcome | None:
+        """That of its record, if it has one."""
+        return None if self.record is None else self.record.outcome
+
+    @property
+    def is_reported(self) -> bool:
+        """Whether it is a Celery worker's report of a run. That is the last record of its job, whatever the outcome."""
+        return self.key.endswith(REPORTED)
+
+    @property
+    def replaced_key(self) -> bytes:
+        """For a report, the key of the acknowledgement that it replaces."""
+        return self.key.removesuffix(REPORTED) + b"!"
+
+    @property
+    def has_next_attempt(self) -> bool:
+        """Whether it is about an attempt after which the same job has gone on."""
+        return self.outcome == "retried" and not self.is_reported
+
+    def keys(self) -> JobKeys:
+        """By which it is found."""
+        return None if self.record is None else self.record.uuid, self.id
+
+    def headers(self) -> tuple[tuple[str, bytes], ...]:
+        """The headers of its message."""
+        return () if self.record is None else ((HEADER, _encode(self.record)),)
+
+
+def stored_end_of(message: BatchRecord) -> StoredEnd | None:
+    """What a message of a results topic says; None if it is about no job."""
+    if (match := _KEY.fullmatch(message.key or b"")) is None:
+        return None
+    record = None
+    for name, value in message.headers:
+        if name == HEADER:
+            with suppress(msgspec.DecodeError):  # a later release may have more outcomes
+                record = _decode(value or b"")
+    result = None if match[4] else message.value
+    return StoredEnd(match[0], JobId(int(match[1]), int(match[2])), message.timestamp_ms, result, record)
+
+
+def keys_of(message: BatchRecord) -> JobKeys:
+    """By which a message of a results topic is found."""
+    end = stored_end_of(message)
+    return (None, None) if end is None else end.keys()
+
+
+def jobs_of(unmoved: JobResult) -> list[JobId]:
+    """The jobs whose messages `ends_of` needs."""
+    if (end := unmoved.end) is None:
+        return []
+    ids = [JobId(end.partition, offset) for offset in end.offsets]
+    return ids if end.original is None else [*ids, end.original]
+
+
+def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
+    """What to store for something in a queue's state, completed with what the messages of its jobs say."""
+    if (end := unmoved.end) is None:
+        stored = stored_end_of(BatchRecord(0, unmoved.time_ms, unmoved.key, unmoved.value))
+        return [] if stored is None else [stored]
+
+    ends = []
+    for offset in end.offsets:
+        id = JobId(end.partition, offset)
+        message = messages.get(id, _UNKNOWN)
+        uuid = message.uuid
+        duplicate_of = end.original_uuid
+        if end.original is not None:
+            duplicate_of = messages.get(end.original, _UNKNOWN).uuid or str(end.original)
+        if uuid == duplicate_of:  # an outbox has sent one job twice, and its uuid belongs to the first copy
+            uuid = None
+
+        text = f"{end.partition}-{offset}"
+        record = JobRecord(
+            text,
+            end.outcome,
+            unmoved.time_ms,
+            uuid,
+            message.task,
+            message.time_ms,
+            end.started_ms,
+            end.attempts,
+            end.worker or None,
+            end.error or None,
+            duplicate_of,
+        )
+        waited_ms = None if end.is_restart else _waited_ms(record, message)
+        if end.reported_finish_ms is not None:
+            if not message.is_celery:  # nobody may rewrite the outcome of another kind of job
+                continue
+            record = replace(record, finished_ms=end.reported_finish_ms)
+            waited_ms = None  # it was counted with the acknowledgement
+        elif message.is_celery:
+            record = _of_celery(record)
+
+        key = unmoved.key if len(end.offsets) == 1 else b"%s@%s" % (text.encode(), unmoved.key.partition(b"@")[2])
+        ends.append(StoredEnd(key, id, unmoved.time_ms, unmoved.value, record, waited_ms))
+    return ends
+
+
+def _of_celery(record: JobRecord) -> JobRecord:
+    """Without what an acknowledgement does not tell: when the task started, and whether it succeeded."""
+    return replace(record, outcome="acknowledged" if record.outcome == "done" else record.outcome, started_ms=None)
+
+
+def _waited_ms(record: JobRecord, message: Enqueued) -> int | None:
+    if record.attempts != 1 or record.started_ms is None or message.due_ms is None:
+        return None
+    return max(0, record.started_ms - message.due_ms)  # the producer's clock may be ahead

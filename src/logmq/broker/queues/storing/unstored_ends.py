@@ -1,0 +1,44 @@
+"""Which jobs some changes may have ended. A lookup of any other finished job need not wait until they are stored."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from logmq.broker.queues.state.changes import Failed, Finished, Purged, Sought, Tagged
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing.rows import Scanned
+from logmq.wire.jobs import JobId
+
+
+class UnstoredEnds:
+    """It errs on the safe side: it may include jobs that ended earlier, or have not ended at all."""
+
+    __slots__ = ("_named", "_starts")
+
+    def __init__(self) -> None:
+        self._named: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
+        self._starts: dict[tuple[int, int], int] = {}
+        """Both are by queue and partition. From these offsets on, jobs may have ended without being named."""
+
+    def note(self, state: QueueState, change: Tagged | Scanned) -> None:
+        """Call this with the row of a change, before that is applied."""
+        match change:
+            case Finished():
+                self._named[change.queue, change.partition].update(change.offsets)
+            case Failed():
+                self._named[change.queue, change.partition].update(change.failures)
+            case Scanned() if not change.cancellations:  # a message that it has read may be a duplicate, or malformed
+                jobs = state.partitions[change.partition]
+                self._include_from(change, jobs.gaps[0].start if jobs.gaps else jobs.cursor)
+            case Scanned() | Purged() | Sought():
+                self._include_from(change, 0)
+
+    def _include_from(self, change: Scanned | Purged | Sought, offset: int) -> None:
+        key = change.queue, change.partition
+        self._starts[key] = min(offset, self._starts.get(key, NEVER))
+
+    def includes(self, queue: int, id: JobId) -> bool:
+        """Whether the changes may have ended a job of the queue with this number."""
+        key = queue, id.partition
+        return id.offset >= self._starts.get(key, NEVER) or id.offset in self._named.get(key, ())

@@ -1,0 +1,243 @@
+"""How operators change jobs: they run them now, send dead letters back, and cancel jobs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator
+from itertools import groupby, starmap
+from operator import attrgetter
+
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.intake.held_back import HeldJobs
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.changes import Buried, MessagesRead, Purged, Requeued
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
+from logmq.errors import JobFinished, UnknownJob, WrongJobState
+from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
+from logmq.wire.jobs import JobId, JobState
+
+_RETRIED, _CANCELLED = "retried", "cancelled"
+
+
+async def retry(
+    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], skips_others: bool = False
+) -> int:
+    """Make delayed and dead jobs ready; dead ones start again with their first attempt. Returns how many there were.
+
+    Without `ids` it is all jobs in `states`. With `skips_others`, jobs that cannot be changed are left out.
+    Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
+    """
+    await bring_up_to_date(served, reads_ahead=_may_be_unread(served, ids, states))
+    return await _change(served, ids, states, _RETRIED, _make_ready, skips_others)
+
+
+def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> bool:
+    """Whether any of these jobs may be in the backlog. If not, a request need not wait until that has been read."""
+    if ids is None:
+        return set(states) != {JobState.DEAD}
+    partitions = served.queue.state.partitions
+    return not all(index in partitions and partitions[index].has_read(offset) for index, offset in ids)
+
+
+def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    queue = served.queue
+    jobs = queue.state.partitions[index]
+    now_ms = queue.context.clock.now_ms()
+    ready = Columns()
+    gated = Columns()
+    for offset in offsets:
+        if (entry := jobs.gated.get(offset)) is not None:
+            if entry[1] > now_ms:  # one that is due already keeps its place behind its key
+                gated.append(offset, now_ms, entry[2])
+        elif offset in jobs.failed:
+            (gated if jobs.conditional.get(offset) else ready).append(offset, now_ms)
+        elif (entry := jobs.delayed.get(offset)) is not None:
+            ready.append(offset, now_ms, entry[2])
+
+    _revive(queue, index, offsets, now_ms)
+    queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
+    if gated.offsets:  # they are due now, but must still meet their other conditions
+        queue.apply(Requeued(queue.state.number, index, gated.pack(), is_delayed=True, is_gated=True))
+
+
+def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
+    for destination, dead in list(queue.state.partitions[index].dead.items()):
+        revived = Columns.of(filter(None, map(dead.get, offsets)))
+        if revived.offsets:
+            queue.apply(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
+
+
+async def cancel(
+    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], skips_others: bool = False
+) -> int:
+    """Drop jobs; running ones when their attempts end. Returns their number. Arguments and errors: as for `retry`."""
+    await bring_up_to_date(served)
+    count = 0
+    is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states
+    if is_everything and not _records_all_cancellations(served):
+        count = await _purge(served)
+    count += await _change(served, ids, states, _CANCELLED, _drop, skips_others)
+    served.queue.counters.cancelled += count
+    return count
+
+
+def _records_all_cancellations(served: ServedQueue) -> bool:
+    """Whether the ready and delayed jobs get records if all are cancelled, for which the backlog has to be read."""
+    queue = served.queue
+    if not queue.settings.keeps_records:
+        return False
+    if any(jobs.gaps for jobs in queue.state.partitions.values()):  # their jobs would run once the files are back
+        return False
+    topic = queue.topic()
+    counts = [
+        queue.state.partitions[index].waiting_count + served.intake.unread_count(topic, index)
+        for index in range(topic.partition_count)
+    ]
+    return sum(counts) <= JOBS_CANCELLED_WITH_RECORDS_MAX
+
+
+def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    queue = served.queue
+    running = queue.state.partitions[index].running
+    queue.cancelled.add(index, offsets)
+    waiting = [offset for offset in offsets if offset not in running]
+    queue.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
+    served.intake.held_back.drop(index, offsets)
+
+
+async def _purge(served: ServedQueue) -> int:
+    """Drop all ready and delayed jobs without naming each, and without reading the backlog."""
+    queue = served.queue
+    intake = served.intake
+    count = 0
+    async with intake.lock:
+        topic = queue.topic()
+        for index, partition in enumerate(topic.partitions()):
+            jobs = queue.state.partitions[index]
+            bounds = queue.context.logs.records.bounds(partition)
+            count += jobs.waiting_count + intake.backlog.count(topic, index)
+            queue.apply(Purged(queue.state.number, index, NEVER))
+            queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
+    return count
+
+
+def _last_offsets(
+    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], action: str
+) -> dict[int, int]:
+    """For each partition, the offset up to which the queue has to know the messages before it changes these jobs."""
+    indexes = range(served.queue.topic().partition_count)
+    if ids is not None:
+        partitions = served.queue.state.partitions
+        return {
+            index: offset
+            for index, offset in sorted(ids)
+            if index in indexes and not partitions[index].has_read(offset)
+        }
+    if set(states) == {JobState.DEAD} or (action == _RETRIED and not served.queue.state.has_priorities):
+        return {}
+    intake = served.intake
+    ends = {index: bounds.high_watermark for index in indexes if (bounds := intake.backlog.bounds(index))}
+    return {
+        index: end - 1
+        for index, end in ends.items()
+        if JobState.READY in states or intake.may_have_unread_delays(index, end)
+    }
+
+
+async def _change(
+    served: ServedQueue,
+    ids: list[JobId] | None,
+    states: Collection[JobState],
+    action: str,
+    change: Callable[[ServedQueue, int, list[int]], None],
+    skips_others: bool,
+) -> int:
+    """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
+    intake = served.intake
+    count = 0
+    for index, named in groupby(sorted(ids or []), attrgetter("partition")):
+        if 0 <= index < served.queue.topic().partition_count:
+            await intake.read_jobs(index, [id.offset for id in named])
+    lasts = _last_offsets(served, ids, states, action)
+    while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
+        for index, offset in lasts.items():
+            await intake.read_through(index, offset)
+        async with intake.lock, served.dead_letters.lock:
+            served.queue.topic()
+            if ids is None:
+                for index, offsets in _all_in(served, states, action):
+                    change(served, index, offsets)
+                    count += len(offsets)
+                    served.queue.wake()
+                    await asyncio.sleep(0)
+            if not any(starmap(intake.can_read, lasts.items())):
+                for index, offsets in _named(served, ids or [], states, action, skips_others).items():
+                    change(served, index, offsets)
+                    count += len(offsets)
+                served.queue.wake()
+                return count
+
+
+def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> Iterator[tuple[int, list[int]]]:
+    """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
+    state = served.queue.state
+    for index in range(served.queue.topic().partition_count):
+        jobs = state.partitions[index]
+        start = 0
+        end = jobs.cursor if action == _RETRIED else NEVER
+        while some := sorted(
+            [offset for one in lists_of(served, index, states) for offset in one.offsets_in(start, end, JOBS_PER_STEP)]
+        )[:JOBS_PER_STEP]:
+            yield index, some
+            start = some[-1] + 1
+        if JobState.DEAD in states:
+            moving = state.move.offsets if state.move is not None and state.move.partition == index else ()
+            failed = sorted(jobs.failed.keys() - moving)
+            yield from ((index, failed[at : at + JOBS_PER_STEP]) for at in range(0, len(failed), JOBS_PER_STEP))
+
+
+def _named(
+    served: ServedQueue, ids: list[JobId], states: Collection[JobState], action: str, skips_others: bool
+) -> dict[int, list[int]]:
+    """The offsets of these jobs by partition. Raises: as `_check_named`, unless it `skips_others`."""
+    named = dict[int, list[int]]()
+    for id in sorted(set(ids)):
+        try:
+            _check_named(served, id, states, action)
+        except (UnknownJob, JobFinished, WrongJobState):
+            if not skips_others:
+                raise
+        else:
+            named.setdefault(id.partition, []).append(id.offset)
+    return named
+
+
+def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], action: str) -> None:
+    """Check that a job can be changed. Raises: UnknownJob, JobFinished, WrongJobState."""
+    queue = served.queue
+    job = f"job {id} of topic {queue.state.topic}"
+    jobs = queue.state.partitions.get(id.partition)
+    if jobs is None:
+        raise UnknownJob(f"there is no {job}")
+    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
+        state = jobs.state_of(id.offset)
+    else:
+        state = _held_state(served.intake.held_back.jobs(id.partition) or HeldJobs(0), id.offset, job, action)
+    if state is None:
+        raise JobFinished(job)
+    if state not in states:
+        raise WrongJobState(job, state, action)
+    if state is JobState.DEAD and queue.state.is_moving(*id):
+        raise WrongJobState(job, "on its way to the dead-letter topic", action)
+
+
+def _held_state(held: HeldJobs, offset: int, job: str, action: str) -> JobState:
+    """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState."""
+    if any(one.state_of(offset) for one in held.undecided.values()):
+        raise WrongJobState(job, "part of an open transaction", action)
+    if (state := held.state_of(offset)) is None:
+        raise UnknownJob(f"there is no {job}")
+    if action == _RETRIED:
+        raise WrongJobState(job, "behind an open transaction", action)
+    return state
